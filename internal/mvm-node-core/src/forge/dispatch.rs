@@ -8,7 +8,7 @@ use super::{
     Jobs, Push, TASK_KIND, Task,
     cancel::cancel_replaced,
     contents::{self, Plan, described},
-    force_push::removed_commits,
+    force_push::{contains, removed_commits, undeployed_commits},
     heads::{self, Head},
     history::History,
     keys::{commit_of, is_rerun, job_key, ref_key},
@@ -75,12 +75,13 @@ pub(super) async fn dispatch<S: Store>(
         false => Plan::default(),
     };
     let deploys = plan.jobs.iter().any(|job| job.deployment);
-    if deploys {
+    let is_unlisted = head == push.before && !is_head(&push.revision);
+    // A reset that the list does not show yet has no plan, but may withdraw deployments.
+    if deploys || (is_unlisted && !undeployed_commits(jobs, push).await?.is_empty()) {
         asked?;
         let is_reset = is_head(&push.revision)
             && started.is_some_and(|it| !is_head(&it.commit))
             && history.has_left(&push.revision);
-        let is_unlisted = head == push.before && !is_head(&push.revision);
         if (is_reset || is_unlisted) && attempt <= CONFIRMING_ATTEMPTS {
             return Err("waiting for the forge's list of branches to confirm the push".into());
         }
@@ -102,9 +103,12 @@ pub(super) async fn dispatch<S: Store>(
         removed.contains(commit) && !(is_rerun(job) && (job.id > *id || before != last))
     };
     cancel_replaced(jobs, push, is_replaced, is_removed).await?;
-    let starts = match deploys {
-        true => is_next || is_head(&push.revision),
-        false => is_current,
+    let starts = match head.as_deref().filter(|_| deploys) {
+        Some(head) if is_next => {
+            contains(jobs, repository, head, &push.revision).await != Some(false)
+        }
+        Some(head) => head == push.revision,
+        None => is_current,
     };
     if !starts {
         if recorded.is_some_and(|it| is_replaced(&it.commit)) {

@@ -33,17 +33,7 @@ pub(super) async fn removed_commits<S: Store>(
     if push.fork || [before, head, push.revision.as_str()].contains(&NO_COMMIT) {
         return Ok(removed);
     }
-    let ref_key = ref_key(push);
-    let waiting = |job: Job| {
-        let commit = commit_of(&job, &ref_key)?;
-        (Role::of(&job.spec, push) == Role::Deployment && job.claimed_by.is_none())
-            .then(|| commit.to_owned())
-    };
-    let filter = Filter {
-        state: Some(JobState::Pending),
-        ..Filter::default()
-    };
-    let waiting = BTreeSet::from_iter(jobs.recent(filter, waiting).await?);
+    let waiting = undeployed_commits(jobs, push).await?;
     if waiting.is_empty() || contains(jobs, repository, &push.revision, before).await != Some(false)
     {
         return Ok(removed);
@@ -58,8 +48,26 @@ pub(super) async fn removed_commits<S: Store>(
     Ok(removed)
 }
 
+/// Returns the branch's commits whose deployment has not begun.
+pub(super) async fn undeployed_commits<S: Store>(
+    jobs: &Jobs<'_, S>,
+    push: &Push,
+) -> Result<BTreeSet<String>, String> {
+    let ref_key = ref_key(push);
+    let waiting = |job: Job| {
+        let commit = commit_of(&job, &ref_key)?;
+        (Role::of(&job.spec, push) == Role::Deployment && job.claimed_by.is_none())
+            .then(|| commit.to_owned())
+    };
+    let filter = Filter {
+        state: Some(JobState::Pending),
+        ..Filter::default()
+    };
+    Ok(BTreeSet::from_iter(jobs.recent(filter, waiting).await?))
+}
+
 /// Returns whether `commit` is in the history of `head`, if the forge says so clearly.
-async fn contains<S: Store>(
+pub(super) async fn contains<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     head: &str,

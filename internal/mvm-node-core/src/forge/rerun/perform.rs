@@ -1,5 +1,6 @@
 //! Replaces a push's job, and the jobs that depend on its result, by today's plan.
 
+use mvm_job_core::MachineJob;
 use mvm_queue_core::{Job, JobId, JobState};
 use mvm_text::quoted;
 use serde_json::{Value, json};
@@ -151,6 +152,14 @@ impl<'a, S: Store> Rerun<'a, S> {
                 Some(run) if follows && is_outdated(run, planned, &submitter.awaited(planned)) => {
                     Some(rerun_key(push, &run.id))
                 }
+                // Its artifacts would conflict with those of the job that replaces its input.
+                Some(run)
+                    if needs.contains(&planned.name)
+                        && !planned.deployment
+                        && self.has_lost_input(run).await? =>
+                {
+                    Some(rerun_key(push, &run.id))
+                }
                 Some(run) => {
                     submitter.current.push(run.clone());
                     None
@@ -195,6 +204,19 @@ impl<'a, S: Store> Rerun<'a, S> {
             .await?;
         let new = self.jobs.replacement(push, job).await?;
         Ok(new.ok_or("the new job was removed at once")?.id)
+    }
+
+    /// Returns whether a finished job got the artifacts of a job that is no longer kept.
+    async fn has_lost_input(&self, run: &Job) -> Result<bool, String> {
+        for input in MachineJob::parse(&run.spec.payload)
+            .unwrap_or_default()
+            .inputs
+        {
+            if self.jobs.get(&input).await?.is_none() {
+                return Ok(run.state.is_finished());
+            }
+        }
+        Ok(false)
     }
 
     async fn cancel_earlier_runs(&self, first_key: String) -> Result<(), String> {

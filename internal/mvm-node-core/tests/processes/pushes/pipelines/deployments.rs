@@ -135,3 +135,36 @@ fn a_status_says_that_no_declared_artifact_was_kept() {
         ["Passed", "Passed", "Passed, but kept no artifacts"]
     );
 }
+
+#[test]
+fn a_commit_that_is_removed_before_its_webhook_is_not_deployed() {
+    let team = team(UNPOLLED, &[("ship", "deployment = true")]);
+    team.forge.lock().unwrap().histories = vec!["a", "ab", "ac"];
+    team.move_branch("main", "c");
+    team.deliver(&push("main", "a", "b"));
+    team.take([]);
+    team.deliver(&push("main", "b", "c"));
+    team.take(["ship c"]);
+}
+
+#[test]
+fn a_reset_withdraws_a_deployment_although_the_list_lags() {
+    let team = team(UNPOLLED, &[("ship", "deployment = true")]);
+    team.forge.lock().unwrap().histories = vec!["a", "ab"];
+    team.push("main", "a", "b");
+    let task = wait("the reset is stored", || {
+        let answer = team.send("hush", &push("main", "b", "a"));
+        answer.json()["task"]
+            .as_str()
+            .map(str::to_owned)
+            .ok_or(answer.text())
+    });
+    wait("the reset awaits the list", || {
+        let task = team.job(&task).to_string();
+        task.contains("to confirm the push")
+            .then_some(())
+            .ok_or(task)
+    });
+    team.move_branch("main", "a");
+    team.take(["ship a"]);
+}

@@ -168,3 +168,23 @@ fn a_waiting_deployment_follows_a_rerun_and_a_deleted_one_is_not_repeated() {
     team.ask("DELETE", &format!("jobs/{}", id(&ship)), "");
     team.refuses(id(&smoke), "would run too");
 }
+
+#[test]
+fn a_deleted_build_runs_again_with_the_jobs_that_used_it() {
+    let team = team(
+        UNPOLLED,
+        &[
+            ("build", "artifacts = ['app']"),
+            ("test", "needs = ['build']\nartifacts = ['app']"),
+            ("ship", SHIP),
+        ],
+    );
+    team.push("main", "0", "a");
+    let run_all = || ["build a", "test a", "ship a"].map(|job| team.run(job, &success()));
+    let [build, _, ship] = run_all();
+    team.settle();
+    team.ask("DELETE", &format!("jobs/{}", id(&build)), "");
+    team.rerun(id(&ship), false);
+    let [build, test, ship] = run_all();
+    assert_eq!(ship["payload"]["inputs"], json!([id(&build), id(&test)]));
+}
