@@ -6,8 +6,7 @@ use glob::Pattern;
 use mvm_job_core::{MachineJob, RepositoryUrl};
 use mvm_text::quoted;
 
-use super::NO_COMMIT;
-use super::Push;
+use super::{NO_COMMIT, Push};
 
 /// The ref of a push. A pattern for one kind never matches a name of another.
 #[derive(Clone, Debug, Eq, PartialEq)]
