@@ -20,5 +20,5 @@ pub use self::{
         Checkout, KIND, MachineJob, Network, SIZE_PREFIX, Shard, TIME_LIMIT_MS, read_secret,
         script_command, size_label,
     },
-    repository::RepositoryUrl,
+    repository::{RepositoryUrl, submodule_url},
 };

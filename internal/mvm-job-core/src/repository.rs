@@ -28,32 +28,32 @@ impl RepositoryUrl {
     pub fn contains(&self, other: &Self) -> bool {
         is_below(other.identity(), self.identity())
     }
+}
 
-    /// Resolves a URL of this repository's `.gitmodules`. If this one uses HTTP or HTTPS, so does
-    /// an SSH address on the same host.
-    pub fn submodule(&self, text: &str) -> Result<Self, String> {
-        let mut base = self.0.clone();
-        if text.starts_with("./") || text.starts_with("../") {
-            base.set_path(&format!("{}/", self.0.path().trim_end_matches('/')));
-            let joined = base.join(text).map_err(|error| error.to_string())?;
-            return joined.as_str().parse();
-        }
-        let url: Self = match text.split_once(':') {
-            Some((host, path)) if !host.contains('/') && !path.starts_with("//") => {
-                format!("ssh://{host}/{}", path.trim_start_matches('/')).parse()?
-            }
-            _ => text.parse()?,
-        };
-        let host = url.0.host_str().map(str::to_ascii_lowercase);
-        if url.0.scheme() == "ssh"
-            && base.scheme().starts_with("http")
-            && host.as_deref() == base.host_str()
-        {
-            base.set_path(url.0.path());
-            return base.as_str().parse();
-        }
-        Ok(url)
+/// Resolves a URL of a repository's `.gitmodules`. If the parent uses HTTP or HTTPS, so does
+/// an SSH address on the same host.
+pub fn submodule_url(parent: &RepositoryUrl, text: &str) -> Result<RepositoryUrl, String> {
+    let mut base = parent.0.clone();
+    if text.starts_with("./") || text.starts_with("../") {
+        base.set_path(&format!("{}/", parent.0.path().trim_end_matches('/')));
+        let joined = base.join(text).map_err(|error| error.to_string())?;
+        return joined.as_str().parse();
     }
+    let url: RepositoryUrl = match text.split_once(':') {
+        Some((host, path)) if !host.contains('/') && !path.starts_with("//") => {
+            format!("ssh://{host}/{}", path.trim_start_matches('/')).parse()?
+        }
+        _ => text.parse()?,
+    };
+    let host = url.0.host_str().map(str::to_ascii_lowercase);
+    if url.0.scheme() == "ssh"
+        && base.scheme().starts_with("http")
+        && host.as_deref() == base.host_str()
+    {
+        base.set_path(url.0.path());
+        return base.as_str().parse();
+    }
+    Ok(url)
 }
 
 /// Returns whether `prefix` is all of `path`, or whole components at its start.

@@ -8,7 +8,7 @@ use std::{
 use mvm_queue_core::{FencingToken, JobId, JobSpec};
 use serde_json::{Value, json};
 
-use crate::{KIND, Machines, RepositoryUrl, order::Attempt, retention};
+use crate::{KIND, Machines, RepositoryUrl, order::Attempt, retention, submodule_url};
 
 fn machines() -> Machines {
     let settings = json!({
@@ -151,10 +151,10 @@ fn the_url_of_a_submodule_is_resolved_against_its_parent() {
         ("git@other:team/lib", "ssh://git@other/team/lib"),
         ("https://other/lib", "https://other/lib"),
     ] {
-        assert_eq!(parent.submodule(text).unwrap().to_string(), expected);
+        assert_eq!(submodule_url(&parent, text).unwrap().to_string(), expected);
     }
     for text in ["lib", "-oOption:a", "../a%2Fb", "https://a:b@forge/lib"] {
-        assert!(parent.submodule(text).is_err(), "{text}");
+        assert!(submodule_url(&parent, text).is_err(), "{text}");
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use mvm_job_core::RepositoryUrl;
+use mvm_job_core::{RepositoryUrl, submodule_url};
 use mvm_text::quoted;
 
 use super::{Usage, git::Repository};
@@ -97,7 +97,7 @@ impl Repository<'_> {
     }
 
     fn submodule(&self, path: &str, url: &str) -> Result<Self, String> {
-        let url = self.url.submodule(url)?;
+        let url = submodule_url(&self.url, url)?;
         self.permit(&url)?;
         // A malformed tree can have a link or files at the same path.
         let parent = self.directory.canonicalize();
