@@ -259,11 +259,8 @@ fn jobs_are_run_and_told_of_by_commands() {
     assert_eq!((code, output), (0, format!("{failed} pending\n")));
     assert_eq!(node.command(&["job", "wait", &id, &failed]).0, 1);
     assert_eq!(node.job(&failed)["attempts"], 2);
-    let (code, output, told) = node.command(&["job", "rerun", "--follow", &id]);
-    assert!(
-        code == 0 && output == "me\n" && !told.contains(&id),
-        "{told}"
-    );
+    let (code, output, log) = node.command(&["job", "rerun", "--follow", &id]);
+    assert!(code == 0 && output == "me\n" && !log.contains(&id), "{log}");
     let (code, copy, _) = node.command(&["job", "rerun", "--force", &failed]);
     assert_eq!(
         (code, node.command(&["job", "wait", copy.trim()]).0),
