@@ -208,16 +208,18 @@ async fn unposted_reports<S: Store>(
 }
 
 /// Returns a recent job of the same commit that says more about it. A tested commit keeps its result
-/// if another ref starts there and moves on, or may not run the job, or if a fork names it.
+/// if another branch starts there and moves on, or may not run the job, or if a fork names it.
 async fn substitute<S: Store>(
     jobs: &Jobs<'_, S>,
     check: &Check,
     job: Option<&Job>,
 ) -> Result<Option<(Check, Job)>, String> {
     let is_cancelled = job.is_some_and(is_withdrawn);
-    let is_skipped = job.is_some_and(|job| {
-        job.state == JobState::Cancelled && Role::of(&job.spec, &check.push) != Role::Deployment
-    });
+    // A job runs for a tag only on request, so the reason why it did not start must be shown.
+    let is_skipped = !check.push.tag
+        && job.is_some_and(|job| {
+            job.state == JobState::Cancelled && Role::of(&job.spec, &check.push) != Role::Deployment
+        });
     if !is_cancelled && !is_skipped && !check.push.fork {
         return Ok(None);
     }

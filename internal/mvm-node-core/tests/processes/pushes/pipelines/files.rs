@@ -80,3 +80,17 @@ fn a_refusal_on_another_branch_keeps_the_result_of_the_commit() {
     assert_eq!(team.link("test", "a", "success"), id(&test));
     assert_eq!(team.link("docs", "a", "success"), id(&docs));
 }
+
+#[test]
+fn a_refused_release_does_not_show_the_deployment_of_a_branch() {
+    let allow = "[[repository.allow]]\nbranches = ['main']\nnetworks = ['public']";
+    let team = team(&format!("{UNPOLLED}\n{FILE}\n{allow}"), &[]);
+    let keys = "deployment = true\nnetwork = 'public'\nbranches = ['main']\ntags = ['v*']";
+    team.commit("a", Some(&job("ship", keys)));
+    team.push("main", "0", "a");
+    team.run("ship a", &success());
+    team.settle();
+    team.set_tags(&[("v1", "a")]);
+    let refused = team.deliver(&tag("v1", "a"));
+    assert_eq!(refused[0], team.link("ship", "a", "error"));
+}
