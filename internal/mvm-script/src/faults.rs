@@ -63,7 +63,7 @@ impl ScriptSession<'_> {
         // A script's machines start through the session, which keeps their consoles and turns.
         let down = self.machines.values();
         let down = down.filter(|machine| machine.inner.is_down_by(id));
-        let started = join_all(down.map(|machine| self.ensure_up(machine))).await;
+        let started = join_all(down.map(|machine| self.start_unless_up(machine))).await;
         started
             .into_iter()
             .collect::<Result<Vec<_>, RequestError>>()?;

@@ -62,6 +62,14 @@ impl ScriptSession<'_> {
         if !self.starts_on_demand {
             machine.running().await?.check_awake()?;
         }
+        self.start_unless_up(machine).await
+    }
+
+    /// Like [`Self::ensure_up`], but also in a session that starts no machine on demand.
+    pub(crate) async fn start_unless_up<'m>(
+        &self,
+        machine: &'m Arc<ScriptMachine>,
+    ) -> Result<&'m Arc<Machine>, RequestError> {
         let turn = machine.lock_after_start().await?;
         if !machine.is_up().await {
             if let Some(error) = machine.inner.take_lost() {

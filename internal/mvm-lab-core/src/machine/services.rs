@@ -44,6 +44,11 @@ impl ServiceTable {
 }
 
 impl Machine {
+    /// Returns whether queries of services would have to wait for the start or the end of one.
+    pub fn are_services_busy(&self) -> bool {
+        self.services.0.try_lock().is_err()
+    }
+
     /// Starts a configured service. Its environment variables override the machine's.
     #[boxed]
     pub async fn start_service(&self, name: &str) -> Result<(), MachineError> {

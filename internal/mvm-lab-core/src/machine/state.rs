@@ -220,6 +220,12 @@ impl Machine {
         self.state.lock().pending_starts > 0
     }
 
+    /// Returns whether a start, a shutdown or a change of faults is under way.
+    pub fn is_changing(&self) -> bool {
+        let gates = [&self.gates.shutdown, &self.gates.fault, &self.gates.fill];
+        self.is_starting() || gates.iter().any(|gate| gate.try_lock().is_err())
+    }
+
     pub(super) fn set_suspension(&self, new: Suspension) {
         let previous = self.state.lock().lifecycle.replace_suspension(new);
         // Releasing a hold calls into the conductor of a deterministic run, so unlock first.

@@ -12,7 +12,7 @@ use crate::{
 /// Uses the machines of a replay after its deterministic part.
 pub trait Inspector: Send + Sync {
     /// Called on the simulation's thread, once that is released. The test's steps are no longer
-    /// polled, so a machine that they were starting or stopping stays busy.
+    /// polled, so a machine that they were starting or stopping may stay busy.
     fn inspect<'a>(&'a self, run: &'a Run, stop: Stop<'a>) -> LocalBoxFuture<'a, ()>;
 }
 

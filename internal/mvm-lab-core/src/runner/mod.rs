@@ -274,7 +274,7 @@ impl ActiveRun {
             let mut steps = std::pin::pin!(steps);
             tokio::select! {
                 biased;
-                () = self.stop_early(&run) => std::future::pending().await,
+                () = self.stop_time() => match self.offer_machines(&run).await {},
                 never = crate::reseeding::follow_path(&run.lab) => match never {},
                 outcome = violations::watch(run.properties(), &mut steps) => outcome,
             }
@@ -292,17 +292,22 @@ impl ActiveRun {
         (Some(run), outcome)
     }
 
-    /// Waits until a replay reaches its stop time, then offers its machines for inspection.
-    async fn stop_early(&self, run: &Run) {
-        let Some(tracker) = &self.tracker else {
-            return std::future::pending().await;
-        };
-        tracker.stopped().await;
+    /// Waits until a replay reaches its stop time.
+    async fn stop_time(&self) {
+        match &self.tracker {
+            Some(tracker) => tracker.stopped().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Offers the machines of a stopped replay for inspection, until the run is dropped.
+    async fn offer_machines(&self, run: &Run) -> std::convert::Infallible {
         run.properties().print_only();
         match &self.options.inspector {
             Some(inspector) => inspector.inspect(run, Stop::of(run, None)).await,
             None => print_attach_instructions(run, &Ok(())),
         }
+        std::future::pending().await
     }
 
     /// Inspects the host and builds the lab. Also returns the preparation if it still has to run.

@@ -74,18 +74,58 @@ async fn answer(session: &ScriptSession<'_>, stop: &Stop<'_>, ask: Value) -> Req
         return Ok(position(session.run, stop));
     }
     let request = ScriptRequest::read(ask)?;
-    if let ScriptRequest::Machine(name, verb) = &request
-        && !matches!(verb, MachineVerb::Console { .. })
-    {
-        let machine = session.machine(name)?;
+    check_available(session, &request)?;
+    session.dispatch(request).await
+}
+
+/// Refuses a request that would wait for an operation of the stopped test.
+fn check_available(
+    session: &ScriptSession<'_>,
+    request: &ScriptRequest,
+) -> Result<(), RequestError> {
+    let faults = session.run.lab.faults();
+    let (names, is_change): (&[String], bool) = match request {
+        ScriptRequest::Machine(name, verb) if !matches!(verb, MachineVerb::Console { .. }) => {
+            (std::slice::from_ref(name), changes_machine(verb))
+        }
+        ScriptRequest::Inject(fault) => (fault.machines(), true),
+        ScriptRequest::Revert(id) => {
+            let reverted = faults.iter().find(|it| it.id == *id);
+            (
+                reverted.map(|it| it.fault.machines()).unwrap_or_default(),
+                true,
+            )
+        }
+        _ => return Ok(()),
+    };
+    for machine in names.iter().filter_map(|name| session.machines.get(name)) {
+        let inner = &machine.inner;
+        let would_wait =
+            inner.is_busy() || inner.are_services_busy() || is_change && inner.is_changing();
         // Only an operation that the prompt has begun is certain to end.
-        if machine.inner.is_busy() && machine.turn.try_lock().is_ok() {
+        if would_wait && machine.turn.try_lock().is_ok() {
             return Err(RequestError::machine(format!(
-                "could not use machine {name}: it is starting or stopping at this time"
+                "could not use machine {}: the test is starting, stopping or changing it at this time",
+                inner.name()
             )));
         }
     }
-    session.dispatch(request).await
+    Ok(())
+}
+
+fn changes_machine(verb: &MachineVerb) -> bool {
+    matches!(
+        verb,
+        MachineVerb::Start { .. }
+            | MachineVerb::Shutdown
+            | MachineVerb::Reboot
+            | MachineVerb::Crash
+            | MachineVerb::Resume
+            | MachineVerb::SwitchVersion { .. }
+            | MachineVerb::Block { .. }
+            | MachineVerb::ClearClock
+            | MachineVerb::ClearDisk { .. }
+    )
 }
 
 fn position(run: &Run, stop: &Stop<'_>) -> Value {

@@ -71,6 +71,8 @@ fn a_move_discards_what_the_prompt_did() {
             (read, r"'two\n'"),
             ("step(-2)", "exact so far"),
             (read, r"'one\n'"),
+            // The script would write again after a second.
+            ("n1.succeed('sleep 2; cat /tmp/a')", r"'one\n'"),
             ("step(-1)", "paused"),
             (read, "it is paused"),
             ("goto(99)", "is not within the run"),
@@ -114,6 +116,9 @@ fn an_episode_of_a_hunt_stops_within_its_faults() {
             ("goto('end')", "the end (failed), exact"),
             ("goto(events('inject faults')[0])", "exact so far"),
             ("n1.execute('sleep 3; pidof httpd')", "(0, "),
+            ("n1.crash().revert() or n1.is_up()", "True"),
+            ("goto(events('web started')[1].time - 0.0001)", "exact so far"),
+            ("n1.crash()", "changing it at this time"),
         ],
     );
     assert!(!said.contains("the workload ended before"), "{said}");
