@@ -50,7 +50,13 @@ impl Project {
     /// Prepares a shell line, which has `mvm-ci` in `PATH` and the workspace in `ROOT`.
     fn command(&self, line: &str) -> Command {
         let programs = Path::new(env!("CARGO_BIN_EXE_mvm-ci")).parent().unwrap();
-        let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap());
+        // The set-up unpacks BusyBox if the host has none.
+        let unpacked = concat!(env!("CARGO_TARGET_TMPDIR"), "/servers");
+        let path = format!(
+            "{}:{}:{unpacked}/usr/bin:{unpacked}/bin",
+            programs.display(),
+            env::var("PATH").unwrap()
+        );
         let mut command = Command::new("sh");
         command
             .args(["-ec", line])

@@ -180,15 +180,17 @@ fn with_registry(program: &Path) -> Command {
 /// Adds the servers that the set-up has unpacked to `PATH`.
 fn with_servers(program: &Path) -> Command {
     let mut path = std::env::var_os("PATH").unwrap_or_default();
-    path.push(":");
-    path.push(target().join("tmp/servers/usr/bin"));
+    for folder in ["usr/bin", "bin"] {
+        path.push(":");
+        path.push(target().join("tmp/servers").join(folder));
+    }
     let mut command = in_root(program);
     command.env("PATH", path);
     command
 }
 
 fn script(path: &str) -> Command {
-    let mut command = in_root("sh");
+    let mut command = with_servers(Path::new("sh"));
     command.arg(path);
     command
 }
