@@ -16,9 +16,10 @@ const TEST_LIMIT: Duration = Duration::from_secs(45 * 60);
 /// `.github/workflows/full.yml` must allow for it.
 const LONG_LIMIT: Duration = Duration::from_secs(150 * 60);
 /// The modules of the ignored tests that take from a quarter of an hour to 75 minutes.
-const LONG_TESTS: [&str; 9] = [
+const LONG_TESTS: [&str; 10] = [
     "arm64::",
     "build::",
+    "containers::jobs::host::",
     "containers::jobs::tutorial::",
     "containers::kvm::",
     "deterministic::scenarios::",

@@ -162,8 +162,9 @@ fn a_host_can_give_jobs_the_nested_virtualization_of_other_machines() {
 
 fn check_neighbour_survives(output_mib: u64) {
     let ci = Ci::start("");
+    let patient = ["--time-limit", "140m"];
     let neighbour = ci.submit(
-        &[],
+        &patient,
         "echo ready; while echo written >file; do sleep 1; done",
     );
     ci.wait_for_output(&neighbour, "ready");
@@ -179,7 +180,7 @@ fn check_neighbour_survives(output_mib: u64) {
         "failed",
     );
     let flood = ci.submit(
-        &[],
+        &patient,
         &format!("dd if=/dev/zero bs=1M count={output_mib}; echo; echo last line"),
     );
     ci.job(&["wait", &flood], 0);
