@@ -38,6 +38,8 @@ class Engine:
         self._waiting: Dict[int, "Future[Any]"] = {}
         self._next = 0
         self._gone: Optional[str] = None
+        # Changes with each move of `mvm-ci debug`. Each copy numbers its own faults and commands.
+        self.copy: int = 0
         self.on_event: Callable[[Dict[str, Any]], None] = lambda event: None
         self.before_each: Callable[[], None] = lambda: None
         os.register_at_fork(after_in_child=self._forked)
@@ -45,6 +47,11 @@ class Engine:
 
     def _listen(self) -> None:
         threading.Thread(target=self._read, daemon=True).start()
+
+    def check_copy(self, copy: int, handle: object) -> None:
+        """Refuses the handle of a discarded copy, whose number may now mean something else."""
+        if copy != self.copy:
+            raise ValueError(f"{handle!r} is from before the last move, which discarded it")
 
     def ask(self, area: str, what: Any) -> Any:
         """Sends a request of the script, after checking the polling conditions that are due."""

@@ -20,6 +20,7 @@ class Fault:
         """`hit` is the engine's answer; None if there was nothing to do."""
         hit = hit or {}
         self._engine = engine
+        self._copy: int = engine.copy
         self._text: str = hit.get("text", "no fault")
         self.id: int | None = hit.get("id")
         self.value: Any = hit.get("fault")
@@ -28,6 +29,7 @@ class Fault:
 
     def revert(self) -> None:
         """Ends this fault and leaves all others in force. It works while the machine is off or paused, too."""
+        self._engine.check_copy(self._copy, self)
         if self.id is not None:
             self._engine.tell("revert", self.id)
 

@@ -33,6 +33,7 @@ class Started:
 
     def __init__(self, machine: "Machine", number: int, command: str) -> None:
         self._number = number
+        self._copy: int = machine._engine.copy
         self.machine = machine
         self.command = command
 
@@ -52,6 +53,7 @@ class Started:
         self._ask("kill_started")
 
     def _ask(self, verb: str, **arguments: Any) -> Any:
+        self.machine._engine.check_copy(self._copy, self)
         return self.machine._ask(verb, number=self._number, **arguments)
 
     def __repr__(self) -> str:

@@ -152,6 +152,7 @@ class Travel:
             for machine in self._machines:
                 if machine.out_dir != Path(position["out_dir"]):
                     machine._enter(position)
+                    self._engine.copy += 1
         return position
 
     def _position(self) -> Any:

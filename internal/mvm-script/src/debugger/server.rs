@@ -105,7 +105,7 @@ fn check_available(
         // Only an operation that the prompt has begun is certain to end.
         if would_wait && machine.turn.try_lock().is_ok() {
             return Err(RequestError::machine(format!(
-                "could not use machine {}: the test is starting, stopping or changing it at this time",
+                "could not use machine {}: the test is starting, stopping or changing it at this time; go to a later one",
                 inner.name()
             )));
         }

@@ -67,7 +67,9 @@ fn a_move_discards_what_the_prompt_did() {
             (read, r"'two\n'"),
             ("n1.succeed('echo mine > /tmp/a')", "''"),
             (read, r"'mine\n'"),
+            ("(old := n1.pause())", "pause"),
             ("goto('end')", "the end (failed), exact"),
+            ("old.revert()", "from before the last move"),
             (read, r"'two\n'"),
             ("step(-2)", "exact so far"),
             (read, r"'one\n'"),
@@ -117,7 +119,10 @@ fn an_episode_of_a_hunt_stops_within_its_faults() {
             ("goto(events('inject faults')[0])", "exact so far"),
             ("n1.execute('sleep 3; pidof httpd')", "(0, "),
             ("n1.crash().revert() or n1.is_up()", "True"),
-            ("goto(events('web started')[1].time - 0.0001)", "exact so far"),
+            (
+                "goto(events('web started')[1].time - 0.0001)",
+                "exact so far",
+            ),
             ("n1.crash()", "changing it at this time"),
         ],
     );
