@@ -1,6 +1,6 @@
 //! No request takes more than 64 MiB or costs the leadership, even if payloads and records have the shape that is largest when parsed.
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use mvm_flow_core::{abi::TEXT_BYTES_MAX, record::FRAME_BYTES_MAX};
 use mvm_queue_core::{Change, FencingToken, JobId};
@@ -10,13 +10,15 @@ use serde_json::{json, value::RawValue};
 use crate::{
     cluster::{Cluster, wait},
     step,
-    support::{Answer, exchange, get, request},
+    support::{Answer, exchange, exchange_within, get, request},
     workflows::deploy,
 };
 
 const GROWTH_MIB_MAX: u64 = 64;
 /// More than a page, or a part of a list, has room for. Parsed, they take 150 MiB.
 const COUNT: usize = 20;
+/// The largest requests take seconds of CPU time before their first byte, and a busy host multiplies that.
+const HANG: Duration = Duration::from_secs(120);
 
 /// JSON of 62 KiB that takes 8 MiB when parsed: each five bytes of it are a map.
 fn wide() -> String {
@@ -370,7 +372,8 @@ fn list(answer: &Answer) -> List {
 #[track_caller]
 fn send(address: SocketAddr, method: &str, path: &str, body: &str) -> Answer {
     let headers = [("content-type", "application/json")];
-    let answer = exchange(address, &request(method, path, &headers, body.as_bytes())).unwrap();
+    let request = request(method, path, &headers, body.as_bytes());
+    let answer = exchange_within(HANG, address, &request).unwrap();
     assert!(answer.status < 300, "{path}: {}", answer.text());
     answer
 }

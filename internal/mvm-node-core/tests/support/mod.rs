@@ -45,9 +45,18 @@ impl Answer {
 
 /// Sends bytes as they are and reads the answer.
 pub(crate) fn exchange(address: SocketAddr, request: &[u8]) -> std::io::Result<Answer> {
-    let mut stream = TcpStream::connect_timeout(&address, HANG)?;
-    stream.set_read_timeout(Some(HANG))?;
-    stream.set_write_timeout(Some(HANG))?;
+    exchange_within(HANG, address, request)
+}
+
+/// The same, with another limit for each wait.
+pub(crate) fn exchange_within(
+    limit: Duration,
+    address: SocketAddr,
+    request: &[u8],
+) -> std::io::Result<Answer> {
+    let mut stream = TcpStream::connect_timeout(&address, limit)?;
+    stream.set_read_timeout(Some(limit))?;
+    stream.set_write_timeout(Some(limit))?;
     // A server may answer and close before it has read everything.
     let written = stream.write_all(request);
     let mut bytes = Vec::new();
