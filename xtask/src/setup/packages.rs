@@ -206,6 +206,24 @@ const PACKAGES: &[Package] = &[
         "the client of flawless cannot be built",
     ),
     package(
+        Purpose::FullTier,
+        "protoc",
+        "protobuf-compiler",
+        "the server of scenarios/tsoracle cannot be built",
+    ),
+    package(
+        Purpose::FullTier,
+        "clang",
+        "clang",
+        "the server of scenarios/tsoracle cannot be built",
+    ),
+    package(
+        Purpose::FullTier,
+        "g++",
+        "g++",
+        "the server of scenarios/tsoracle cannot be built",
+    ),
+    package(
         Purpose::CrossBuild,
         "aarch64-linux-gnu-gcc",
         "gcc-aarch64-linux-gnu",
