@@ -211,10 +211,11 @@ const PACKAGES: &[Package] = &[
         "protobuf-compiler",
         "the server of scenarios/tsoracle cannot be built",
     ),
+    // The library's own path depends on the version of LLVM.
     package(
         Purpose::FullTier,
-        "clang",
-        "clang",
+        "/usr/share/doc/libclang-dev/copyright",
+        "libclang-dev",
         "the server of scenarios/tsoracle cannot be built",
     ),
     package(
