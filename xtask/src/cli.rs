@@ -111,7 +111,7 @@ pub(crate) struct TestOptions {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "The full tier")]
 pub(crate) struct FullOptions {
-    /// Also run the slow tests, the ignored tests and all scenarios, one part at a time; takes hours
+    /// Run the slow tests, the ignored tests and the scenarios, one part at a time; takes hours
     #[arg(long = "full", conflicts_with = "extra")]
     pub(crate) enabled: bool,
     /// Build the tests and list the parts without running them
@@ -120,7 +120,7 @@ pub(crate) struct FullOptions {
     /// Print the list as a JSON array of names
     #[arg(long, requires = "list", conflicts_with_all = ["extra", "resume"])]
     pub(crate) json: bool,
-    /// Run only this part; may be given several times
+    /// Run only this part, of any suite; may be given several times
     #[arg(
         long = "part",
         value_name = "NAME",
@@ -131,6 +131,25 @@ pub(crate) struct FullOptions {
     /// Skip the parts that passed on the same source tree
     #[arg(long, requires = "enabled", conflicts_with = "extra")]
     pub(crate) resume: bool,
+    /// Suites to run, separated by commas [default: nightly,weekly]
+    #[arg(long = "suite", value_name = "NAMES", value_delimiter = ',')]
+    #[arg(requires = "enabled", conflicts_with_all = ["extra", "parts"])]
+    pub(crate) suites: Vec<Suite>,
+    /// Also run the analyses whose files differ from this commit
+    #[arg(long, value_name = "COMMIT")]
+    #[arg(requires = "enabled", conflicts_with_all = ["extra", "parts"])]
+    pub(crate) analyses_since: Option<String>,
+}
+
+/// A group of parts of the full tier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Suite {
+    /// The part `slow`
+    Nightly,
+    /// Most scenarios and ignored tests
+    Weekly,
+    /// Packaging, installation, upgrades, other hosts, the analyses, and tests at their full size
+    Release,
 }
 
 /// Options of `bench`.
