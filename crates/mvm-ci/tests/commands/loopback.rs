@@ -226,6 +226,15 @@ impl Cluster {
     pub(crate) async fn wait<T>(
         &self,
         what: &str,
+        look: impl AsyncFnMut() -> Result<T, String>,
+    ) -> T {
+        self.wait_within(HANG, what, look).await
+    }
+
+    pub(crate) async fn wait_within<T>(
+        &self,
+        limit: Duration,
+        what: &str,
         mut look: impl AsyncFnMut() -> Result<T, String>,
     ) -> T {
         let began = Instant::now();
@@ -234,7 +243,7 @@ impl Cluster {
                 Ok(found) => return found,
                 Err(seen) => seen,
             };
-            assert!(began.elapsed() < HANG, "{what}: {seen}\n{}", self.logs());
+            assert!(began.elapsed() < limit, "{what}: {seen}\n{}", self.logs());
             tokio::time::sleep(LOOK).await;
         }
     }

@@ -10,6 +10,9 @@ mod bad_input;
 mod check;
 mod closed;
 mod cluster;
+#[path = "../../../../internal/mvm-node-core/tests/processes/counting.rs"]
+mod counting;
+mod failover;
 mod failures;
 mod follow;
 mod generate;

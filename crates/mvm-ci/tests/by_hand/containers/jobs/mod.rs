@@ -10,6 +10,7 @@ mod local;
 mod network;
 mod pushes;
 mod results;
+mod statuses;
 mod tutorial;
 
 use std::{
