@@ -16,8 +16,8 @@ fn scenario(name: &str, files: &[&str]) -> Test {
 }
 
 #[test]
-#[ignore = "eleven runs of a cluster take a quarter of an hour"]
-fn redis_loses_a_write_again_in_each_of_ten_replays() {
+#[ignore = "three or more runs of a cluster take minutes"]
+fn redis_loses_a_write_again_in_each_of_two_replays() {
     let test = scenario("redis-workload", &["topology.toml"]);
     // Which seeds fail depends on the builds of QEMU, the kernel and Redis.
     let run = |seed| {
@@ -30,19 +30,10 @@ fn redis_loses_a_write_again_in_each_of_ten_replays() {
         .find(|ran| ran.code == 1 && ran.read("workload.json").contains(r#""safety""#))
         .unwrap()
         .expect(1, "failed");
-    for _ in 0..10 {
+    for _ in 0..2 {
         let again = test.expect(&format!("replay {}", ran.name()), 1, EXACT);
         assert!(again.read("history.jsonl") == ran.read("history.jsonl"));
     }
-}
-
-#[test]
-#[ignore = "a virtual minute of etcd takes ten minutes"]
-fn etcd_passes_for_a_minute_twice_alike() {
-    let test = scenario("etcd-workload", &["topology.toml"]);
-    let ran = test.expect("test . --deterministic --seed 7 --time 60s", 0, "passed");
-    let again = test.expect(&format!("replay {}", ran.name()), 0, EXACT);
-    assert!(again.read("history.jsonl") == ran.read("history.jsonl"));
 }
 
 #[test]

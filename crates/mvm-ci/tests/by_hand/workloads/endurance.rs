@@ -47,15 +47,26 @@ print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss >> 10)
 /// 2 GiB, less an allowance for the machines and the clients.
 const PEAK_MIB_MAX: u64 = 2048 - 512;
 
+/// Without pacing, the stand-in would fill the history in under four minutes.
+#[test]
+#[ignore = "takes over ten minutes"]
+fn faults_last_for_ten_minutes_within_2_gib() {
+    check_faults_last(600);
+}
+
 #[test]
 #[ignore = "takes over an hour"]
 fn faults_last_for_an_hour_within_2_gib() {
+    check_faults_last(3600);
+}
+
+fn check_faults_last(seconds: u64) {
     let rate = capacity(&stand_in());
     println!("the stand-in serves {rate:.0} operations a second on one processor");
     assert!(rate >= 5000.0);
-    // A mistake shows here, without the hour.
+    // A mistake shows here, without the long run.
     run(20);
-    assert!(run(3600).contains("clients were paced"));
+    assert!(run(seconds).contains("clients were paced"));
 }
 
 /// Returns a test whose clients use new registers.

@@ -215,6 +215,13 @@ fn a_fork_bomb_a_full_disk_and_a_flood_of_output_harm_no_neighbour() {
     check_neighbour_survives(40);
 }
 
+/// The output is about twice the memory that the node may use.
+#[test]
+#[ignore = "an emulated guest prints for minutes"]
+fn a_gigabyte_of_output_harms_no_neighbour() {
+    check_neighbour_survives(954);
+}
+
 #[test]
 #[ignore = "an emulated guest prints for many minutes"]
 fn ten_gigabytes_of_output_harm_no_neighbour() {
