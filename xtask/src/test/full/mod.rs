@@ -1,12 +1,14 @@
-//! `cargo xtask test --full`: the ordinary tests, and then those that take too long for every commit.
+//! `cargo xtask test --full`: the tests that take too long for every commit.
 //!
-//! [`parts`] makes the list, from [`scenarios`] and the ignored tests. [`run`] runs one part at a time, each as [`execute`]
+//! [`parts`] makes the list, from [`scenarios`] and the ignored tests, and [`suites`] selects from it.
+//! [`run`] runs one part at a time, each as [`execute`]
 //! describes, and keeps track of the [`tree`] on which it passed. [`summary`] prints the results.
 
 mod execute;
 mod parts;
 mod run;
 mod scenarios;
+mod suites;
 mod summary;
 mod tree;
 
@@ -33,7 +35,11 @@ const PURPOSES: [Purpose; 8] = [
     Purpose::CrossBuild,
 ];
 
-pub(super) async fn full(runner: &mut Runner, options: FullOptions) -> anyhow::Result<()> {
+pub(super) async fn full(
+    runner: &mut Runner,
+    options: FullOptions,
+    no_build: bool,
+) -> anyhow::Result<()> {
     // Before the build, so that an edit during the build counts as a change.
     let tree = tree::fingerprint(&root());
     let tree = match tree {
@@ -44,18 +50,30 @@ pub(super) async fn full(runner: &mut Runner, options: FullOptions) -> anyhow::R
         }
         Ok(tree) => Some(tree),
     };
+    let changed = match &options.analyses_since {
+        Some(commit) => tree::changed(&root(), commit)?,
+        None => Vec::new(),
+    };
     let folder = super::folder()?.join("full");
     fs::create_dir_all(&folder)
         .with_context(|| format!("could not create {}", folder.display()))?;
     if !options.list {
-        setup::install(runner, &PURPOSES, &[]).await?;
+        let mut purposes = PURPOSES.to_vec();
+        purposes.extend(setup::is_debian().then_some(Purpose::BrowserTest));
+        setup::install(runner, &purposes, &[]).await?;
     }
-    let (_, programs) = programs::build(runner, &folder).await?;
+    let programs = match no_build {
+        true => programs::read(&super::folder()?)?,
+        false => programs::build_all(runner, &super::folder()?).await?,
+    };
     let ignored = programs::listed(programs, Listed::Ignored);
     let ignored = runner.until_interrupted("test", ignored).await??;
     let program = program::path()?;
     let parts = parts::all(&program, &folder.join("runs"), &ignored);
-    let parts = parts::select(parts, &options.parts)?;
+    let parts = match options.parts.is_empty() {
+        true => suites::select(parts, &options.suites, &changed),
+        false => parts::select(parts, &options.parts)?,
+    };
     if options.json {
         let names: Vec<&str> = parts.iter().map(|part| part.name.as_str()).collect();
         return Ok(talk::data(&(serde_json::to_string(&names)? + "\n"))?);

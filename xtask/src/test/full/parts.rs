@@ -1,4 +1,6 @@
 //! The parts of the full tier: their names, commands and time limits. Nothing here starts one.
+//!
+//! Parts share the programs of one build. A part that needs another mvm-ci builds it in another profile.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +14,7 @@ use crate::test::programs::Test;
 
 /// Only a hang takes this long, even with emulated machines and an image to build first.
 const TEST_LIMIT: Duration = Duration::from_secs(45 * 60);
-/// For parts that compile a whole program, for all ordinary tests together, and for [`LONG_TESTS`].
+/// For parts that compile a whole program, for a whole tier, and for [`LONG_TESTS`].
 /// `.github/workflows/full.yml` must allow for it.
 const LONG_LIMIT: Duration = Duration::from_secs(150 * 60);
 /// The modules of the ignored tests that take from a quarter of an hour to 75 minutes.
@@ -27,6 +29,14 @@ const LONG_TESTS: [&str; 10] = [
     "hosts::",
     "upgrade::",
     "workloads::endurance::",
+];
+/// The ends of released names of parts, and of the parts that replace them.
+const REPLACED: [(&str, &str); 2] = [
+    ("in_each_of_ten_replays", "in_each_of_two_replays"),
+    (
+        "etcd_passes_for_a_minute_twice_alike",
+        "the_etcd_script_has_the_same_events_twice",
+    ),
 ];
 
 /// A test with its builds, which passes or fails as a whole.
@@ -43,7 +53,7 @@ pub(super) struct Part {
 /// What a part must print to pass. An exit code alone does not show that a test ran.
 #[derive(Clone, Copy)]
 pub(super) enum Expected {
-    /// The last line of `cargo xtask test`.
+    /// The last line of a task of xtask.
     AllTests,
     /// A test program's count of one passed test, and no reason for a skip.
     OneTest,
@@ -67,30 +77,41 @@ pub(super) fn all(program: &Path, runs: &Path, ignored: &[Test]) -> Vec<Part> {
     let folders = FOLDERS.iter().map(|(name, verdict, build)| {
         scenario(program, runs, &format!("scenarios/{name}"), verdict, *build)
     });
-    let tiers = [
-        task("ordinary", &["test"]),
-        task("slow", &["test", "--slow"]),
-        task("semver", &["semver"]),
+    let xtask = || in_root(program.with_file_name("xtask"));
+    let first = [
+        task("slow", xtask(), &["test", "--slow", "--no-build"]),
+        task("semver", xtask(), &["semver"]),
     ];
-    let parts = tiers.into_iter().chain(built_in);
-    parts.chain(tests).chain(folders).chain([p2p()]).collect()
+    // The gate builds for itself, so no part may follow it.
+    let last = [p2p(), task("ordinary", cargo(["xtask"]), &["ci"])];
+    let parts = first.into_iter().chain(built_in);
+    parts.chain(tests).chain(folders).chain(last).collect()
 }
 
-/// Keeps the parts with these names, or all parts if there are no names.
+/// Keeps the parts with these names.
 pub(super) fn select(mut parts: Vec<Part>, names: &[String]) -> anyhow::Result<Vec<Part>> {
+    let mut names = names.to_vec();
+    for name in &mut names {
+        for (old, new) in REPLACED {
+            *name = name.replace(old, new);
+        }
+    }
     let is_unknown = |name: &&String| parts.iter().all(|part| part.name != **name);
     if let Some(name) = names.iter().find(is_unknown) {
-        bail!("could not find the part `{name}`; `cargo xtask test --full --list` lists all parts");
+        bail!(
+            "could not find the part `{name}`; `cargo xtask test --full --list --suite nightly,weekly,release` lists all parts"
+        );
     }
-    parts.retain(|part| names.is_empty() || names.contains(&part.name));
+    parts.retain(|part| names.contains(&part.name));
     Ok(parts)
 }
 
-fn task(name: &str, arguments: &[&str]) -> Part {
+fn task(name: &str, mut test: Command, arguments: &[&str]) -> Part {
+    test.args(arguments);
     Part {
         name: name.to_owned(),
         builds: Vec::new(),
-        test: cargo([&["xtask"], arguments].concat()),
+        test,
         expected: Expected::AllTests,
         limit: LONG_LIMIT,
     }
@@ -98,12 +119,10 @@ fn task(name: &str, arguments: &[&str]) -> Part {
 
 /// The tests of remote workers and tickets, in a program with the feature `p2p`.
 fn p2p() -> Part {
-    let mut test = cargo(["test", "--workspace", "--features", "mvm-ci/p2p"]);
-    test.args(["--test", "commands", "--", "remote::"]);
     Part {
         name: "p2p".to_owned(),
         builds: Vec::new(),
-        test,
+        test: with_p2p(&["--", "remote::"]),
         expected: Expected::TestOf("remote::p2p::"),
         limit: LONG_LIMIT,
     }
@@ -129,6 +148,7 @@ fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, buil
     let mut test = match build {
         Build::Containers => with_registry(program),
         Build::Etcd(_) => with_servers(program),
+        Build::P2p => in_root(target().join("p2p/mvm-ci")),
         _ => in_root(program),
     };
     // With more jobs, which are the default on large hosts, lines may have a prefix before the verdict.
@@ -147,7 +167,7 @@ fn scenario(program: &Path, runs: &Path, name: &str, verdict: &'static str, buil
         Build::Nothing | Build::Etcd(_) => (Vec::new(), TEST_LIMIT),
         Build::Containers => (vec![images()], TEST_LIMIT),
         Build::Script(path) => (vec![script(path)], LONG_LIMIT),
-        Build::P2p => (vec![relay(), with_p2p()], LONG_LIMIT),
+        Build::P2p => (vec![relay(), with_p2p(&["--no-run"])], LONG_LIMIT),
         Build::Packages => {
             let lower = package(&["--version-suffix", "~1"]);
             (vec![package(&[]), lower], LONG_LIMIT)
@@ -202,9 +222,11 @@ fn relay() -> Command {
     command
 }
 
-fn with_p2p() -> Command {
-    let mut command = cargo(crate::program::BUILD);
-    command.args(["--features", "mvm-ci/p2p"]);
+/// Both parts that need the feature share this build. Its profile keeps it in `target/p2p`.
+fn with_p2p(arguments: &[&str]) -> Command {
+    let mut command = cargo(["test", "--workspace", "--features", "mvm-ci/p2p"]);
+    command.args(["--profile", "p2p", "--config", "profile.p2p.inherits='dev'"]);
+    command.args(["--test", "commands"]).args(arguments);
     command
 }
 
@@ -218,6 +240,7 @@ fn package(options: &[&str]) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runner::describe;
 
     fn selected(names: &[&str]) -> anyhow::Result<Vec<Part>> {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
@@ -229,8 +252,35 @@ mod tests {
         let parts = selected(&["scenarios/etcd", "power"]).unwrap();
         let names: Vec<_> = parts.iter().map(|part| &part.name).collect();
         assert_eq!(names, ["power", "scenarios/etcd"]);
-        let count = selected(&[]).unwrap().len();
-        assert_eq!(count, 4 + BUILT_IN.len() + FOLDERS.len());
+    }
+
+    #[test]
+    fn released_names_still_select_a_part() {
+        let ordinary = selected(&["ordinary"]).unwrap();
+        assert_eq!(describe(&ordinary[0].test), "cargo xtask ci");
+        let source = root().join("crates/mvm-ci/tests/by_hand/deterministic/scenarios.rs");
+        let source = std::fs::read_to_string(source).unwrap();
+        for (old, new) in REPLACED {
+            assert!(source.contains(new) && !source.contains(old), "{old}");
+            let parts = vec![task(&format!("a::{new}"), cargo([]), &[])];
+            assert_eq!(select(parts, &[format!("a::{old}")]).unwrap().len(), 1);
+        }
+    }
+
+    #[test]
+    fn no_part_builds_the_shared_programs_again() {
+        let mut parts = all(Path::new("mvm-ci"), Path::new("runs"), &[]);
+        assert_eq!(parts.pop().unwrap().name, "ordinary");
+        assert_eq!(describe(&parts[0].test), "xtask test --slow --no-build");
+        let elsewhere = ["cargo install ", "cargo xtask package ", " --profile p2p "];
+        for part in parts {
+            for line in part.builds.iter().chain([&part.test]).map(describe) {
+                let is_apart = elsewhere.iter().any(|words| line.contains(words));
+                assert!(is_apart || !line.starts_with("cargo "), "{line}");
+            }
+        }
+        let p2p = selected(&["scenarios/p2p"]).unwrap();
+        assert_eq!(p2p[0].test.get_program(), target().join("p2p/mvm-ci"));
     }
 
     #[test]

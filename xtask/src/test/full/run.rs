@@ -224,7 +224,7 @@ mod tests {
                 log: empty.log
             passed             0 s  passes
             1 of 6 parts passed
-            `cargo xtask test --full --resume` runs the rest; `--part NAME` selects a part
+            the same command with `--resume` runs the rest; `--part NAME` selects a part
         "#]]
         .assert_eq(&summary::summary(&results));
     }
@@ -239,6 +239,18 @@ mod tests {
             assert_eq!(sources.resume(PASS).await, Outcome::Passed, "{change}");
             assert_eq!(sources.resume("false").await, Outcome::PassedEarlier);
         }
+    }
+
+    #[test]
+    fn a_moved_file_is_a_change_in_both_places() {
+        let Some(sources) = Sources::new() else {
+            return;
+        };
+        sources
+            .change(">same; git add same; git update-ref refs/old $(git write-tree); git mv a b");
+        let changed = |commit| tree::changed(sources.0.path(), commit);
+        assert_eq!(changed("old").unwrap(), ["a", "b"].map(Path::new));
+        assert!(changed("absent").is_err());
     }
 
     #[tokio::test]

@@ -19,7 +19,7 @@ pub(super) fn summary(results: &[Ended]) -> String {
     let passed = results.iter().filter(|one| one.outcome.is_pass()).count();
     text += &format!("{passed} of {} parts passed\n", results.len());
     if passed < results.len() {
-        text += "`cargo xtask test --full --resume` runs the rest; `--part NAME` selects a part\n";
+        text += "the same command with `--resume` runs the rest; `--part NAME` selects a part\n";
     }
     text
 }

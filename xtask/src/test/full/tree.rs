@@ -1,11 +1,11 @@
-//! The fingerprint of a source tree, which shows whether a part passed on the same sources.
+//! The fingerprint of a source tree, which shows whether a part passed on the same sources, and its changed files.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
@@ -16,12 +16,20 @@ use anyhow::{Context, ensure};
 /// Another version of Rust may hash differently, and then all parts run again.
 pub(super) fn fingerprint(root: &Path) -> anyhow::Result<String> {
     let mut hasher = DefaultHasher::new();
-    let list = list(root)?;
-    let names = list.split(|byte| *byte == 0);
-    let names: BTreeSet<_> = names.filter(|name| !name.is_empty()).collect();
+    let names = list(
+        root,
+        &[
+            "ls-files",
+            "-z",
+            "--cached",
+            "--others",
+            "--exclude-standard",
+        ],
+    )?;
+    let names = BTreeSet::from_iter(names);
     ensure!(!names.is_empty(), "git lists no file in {}", root.display());
     for name in names {
-        let path = root.join(OsStr::from_bytes(name));
+        let path = root.join(&name);
         // Git lists a submodule or a nested repository as a folder. Nothing is built from one.
         if path.symlink_metadata().is_ok_and(|file| file.is_dir()) {
             continue;
@@ -38,10 +46,18 @@ pub(super) fn fingerprint(root: &Path) -> anyhow::Result<String> {
     Ok(format!("{:016x}", hasher.finish()))
 }
 
-fn list(root: &Path) -> anyhow::Result<Vec<u8>> {
+/// Returns the tracked files that differ from those of a commit.
+pub(super) fn changed(root: &Path, commit: &str) -> anyhow::Result<Vec<PathBuf>> {
+    let diff = ["diff", "-z", "--name-only", "--no-renames"];
+    list(
+        root,
+        &[&diff[..], &["--end-of-options", commit, "--"]].concat(),
+    )
+}
+
+fn list(root: &Path, arguments: &[&str]) -> anyhow::Result<Vec<PathBuf>> {
     let output = without_hook_variables(&mut Command::new("git"))
-        .args(["ls-files", "-z", "--cached", "--others"])
-        .arg("--exclude-standard")
+        .args(arguments)
         .current_dir(root)
         .output()
         .context("could not start git to list the source files")?;
@@ -50,7 +66,9 @@ fn list(root: &Path) -> anyhow::Result<Vec<u8>> {
         "could not list the source files: {}",
         String::from_utf8_lossy(&output.stderr).trim()
     );
-    Ok(output.stdout)
+    let names = output.stdout.split(|byte| *byte == 0);
+    let names = names.filter(|name| !name.is_empty());
+    Ok(names.map(|name| OsStr::from_bytes(name).into()).collect())
 }
 
 /// Makes git use the repository of its folder. In a hook, these variables name the hook's repository.
