@@ -1,15 +1,27 @@
-# The full tier of tests, with a job for each part: see CONTRIBUTING.md.
+# A suite of the full tier, with one build and a job for each part: see CONTRIBUTING.md.
 name: full
 
 on:
   schedule:
+    - cron: "17 1 * * *"
     - cron: "17 2 * * 0"
   workflow_dispatch:
+    inputs:
+      suite:
+        description: Suite to run
+        type: choice
+        options: [weekly, nightly, release]
+  # For release.yml.
+  workflow_call:
+    inputs:
+      suite:
+        type: string
+        required: true
 
 permissions: {}
 
 concurrency:
-  group: full-${{ github.ref }}
+  group: full-${{ inputs.suite || github.event.schedule }}-${{ github.ref }}
   cancel-in-progress: false
 
 # A runner may have as little as 14 GB of disk.
@@ -18,10 +30,10 @@ env:
   MVM_CI_CACHE_GIB: "3"
 
 jobs:
-  list:
-    name: List the parts
+  build:
+    name: Build the programs and list the parts
     runs-on: ubuntu-24.04
-    # The same image as below, because the parts reuse the dependencies that this job builds.
+    # The same image as below, because the parts run the programs that this job builds.
     container: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
     timeout-minutes: 60
     permissions:
@@ -32,27 +44,41 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+          fetch-depth: 0
       - name: Prepare
         run: |
           # The checkout belongs to another user than this container's.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
-        with:
-          shared-key: full
-      - name: List
+        # A release does not depend on a cache.
+        if: inputs.suite != 'release'
+      - name: Build and list
         id: list
+        env:
+          SUITE: ${{ inputs.suite || (github.event.schedule == '17 2 * * 0' && 'weekly' || 'nightly') }}
         run: |
-          parts=$(cargo xtask test --full --list --json)
+          if [ "$SUITE" = weekly ]; then
+            # In a younger repository, all files are new.
+            old=$(git rev-list -1 --first-parent --before='8 days ago' HEAD)
+            set -- --analyses-since "${old:-$(git hash-object -t tree /dev/null)}"
+          fi
+          parts=$(cargo xtask test --full --list --json --suite "$SUITE" "$@")
           printf 'parts<<END\n%s\nEND\n' "$parts" >>"$GITHUB_OUTPUT"
+      - run: sh .github/pack-programs.sh
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: programs
+          path: programs.tar
+          retention-days: 3
 
   part:
     name: ${{ matrix.part }}
-    needs: list
+    needs: build
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON(needs.list.outputs.parts) }}
+        part: ${{ fromJSON(needs.build.outputs.parts) }}
     runs-on: ubuntu-24.04
     container:
       # One scenario installs our packages on Debian 12, so they must be built there.
@@ -69,17 +95,17 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-          # The part `semver` reads the latest release from the history.
+          # `semver` and the upgrades read the latest release from the history.
           fetch-depth: 0
       - name: Prepare
         run: |
           # The checkout belongs to another user than this container's.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
-      - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          shared-key: full
-          save-if: false
+          name: programs
+      - run: tar --extract --file programs.tar && rm programs.tar
       - name: Install micromamba, with which the tests install Gitea and Kubernetes
         working-directory: /tmp
         run: |
@@ -91,9 +117,9 @@ jobs:
         # The name of an artifact cannot contain / or :.
         run: echo "name=logs-$PART" | tr '/:' '__' >>"$GITHUB_OUTPUT"
       - name: Test
-        # Enough for the build and the longest part, and leaves time to upload the logs.
+        # Enough for the set-up and the longest part, and leaves time to upload the logs.
         timeout-minutes: 220
-        run: cargo xtask test --full --part "$PART"
+        run: target/debug/xtask test --full --no-build --part "$PART"
       - name: Upload the logs and reports
         if: always()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0

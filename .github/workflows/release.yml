@@ -1,5 +1,5 @@
-# A tag such as v0.1.0 runs the tests and builds the packages. If both succeed, it drafts a release,
-# uploads the wheels to PyPI and publishes the release.
+# A tag such as v0.1.0 runs the gate and the release suite, and builds the packages. If all succeed,
+# it drafts a release, uploads the wheels to PyPI and publishes the release.
 name: release
 
 on:
@@ -16,6 +16,14 @@ jobs:
   test:
     name: Test
     uses: ./.github/workflows/test.yml # zizmor: ignore[self-repository]
+    permissions:
+      contents: read # to check out the sources
+
+  full:
+    name: Test packaging, installation and upgrades
+    uses: ./.github/workflows/full.yml # zizmor: ignore[self-repository]
+    with:
+      suite: release
     permissions:
       contents: read # to check out the sources
 
@@ -58,7 +66,7 @@ jobs:
 
   draft:
     name: Draft the release
-    needs: [test, build]
+    needs: [test, full, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
@@ -103,15 +111,13 @@ jobs:
     permissions:
       contents: write # to publish the release and move a tag
     steps:
-      - name: Publish
-        run: gh release edit "$GITHUB_REF_NAME" --draft=false
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+          # With all tags.
+          fetch-depth: 0
+      - name: Publish, and move the major tag
+        run: sh .github/publish.sh
         env:
           GH_REPO: ${{ github.repository }}
-          GH_TOKEN: ${{ github.token }}
-      - name: Move the major tag, which workflows use
-        run: |
-          major=${GITHUB_REF_NAME%%.*}
-          gh api --method PATCH "repos/$GITHUB_REPOSITORY/git/refs/tags/$major" -f sha="$GITHUB_SHA" -F force=true ||
-            gh api --method POST "repos/$GITHUB_REPOSITORY/git/refs" -f ref="refs/tags/$major" -f sha="$GITHUB_SHA"
-        env:
           GH_TOKEN: ${{ github.token }}

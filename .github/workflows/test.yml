@@ -32,7 +32,7 @@ jobs:
           rustup default "$version"
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
       - name: Allow KVM
-        run: if [ -e /dev/kvm ]; then sudo chmod a+rw /dev/kvm; fi
+        run: sudo sh packaging/action/open-kvm.sh
       - run: .ci/run
       - name: Check the links of the site
         run: cargo xtask site --no-rustdoc

@@ -221,7 +221,7 @@ def open_kvm() -> None:
     if not KVM.exists():
         print("this runner has no /dev/kvm: machines are emulated, which is slower", flush=True)
     elif not os.access(KVM, os.R_OK | os.W_OK):
-        as_root("chmod", "a+rw", str(KVM))
+        as_root("sh", str(ACTION / "packaging/action/open-kvm.sh"))
 
 
 def keep_cache() -> None:

@@ -63,20 +63,20 @@ fn items<'a>(text: &'a str, key: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// Whether a job runs only after the job `test` has passed.
-fn needs_tests(jobs: &BTreeMap<&str, String>, id: &str) -> bool {
+/// Whether a job runs only after the job `gate` has passed.
+fn is_after(jobs: &BTreeMap<&str, String>, id: &str, gate: &str) -> bool {
     let job = jobs[id].as_str();
     // A condition such as `always()` would run the job after a failure.
     let has_condition = job.contains("\n    if:");
     let mut needs = items(job, "needs").into_iter();
-    !has_condition && needs.any(|other| other == "test" || needs_tests(jobs, other))
+    !has_condition && needs.any(|other| other == gate || is_after(jobs, other, gate))
 }
 
-/// Returns the jobs that have permission to publish and do not need the tests.
-fn ungated_jobs(workflow: &str) -> Vec<&str> {
+/// Returns the jobs that have permission to publish and do not need the job `gate`.
+fn ungated_jobs<'a>(workflow: &'a str, gate: &str) -> Vec<&'a str> {
     let jobs = jobs(workflow);
     let ids = jobs.keys().copied();
-    ids.filter(|id| jobs[*id].contains(": write") && !needs_tests(&jobs, id))
+    ids.filter(|id| jobs[*id].contains(": write") && !is_after(&jobs, id, gate))
         .collect()
 }
 
@@ -85,14 +85,14 @@ fn nothing_is_published_without_the_tests() {
     for name in names(WORKFLOWS) {
         let text = workflow(&name);
         assert!(text.contains("\npermissions: {}\n"), "{name}");
-        assert_eq!(ungated_jobs(&text), [""; 0], "{name}");
+        assert_eq!(ungated_jobs(&text, "test"), [""; 0], "{name}");
     }
     let release = workflow("release.yml");
     assert!(jobs(&release)["test"].contains("uses: ./.github/workflows/test.yml\n"));
     let test = workflow("test.yml");
     assert!(test.contains("\n  workflow_call:\n"));
     assert!(test.contains("- run: .ci/run\n"));
-    assert!(include_str!("../../.ci/run").ends_with("\nexec cargo xtask test\n"));
+    assert!(include_str!("../../.ci/run").ends_with("\nexec cargo xtask ci\n"));
     assert!(items(&test, "if").is_empty());
     assert!(!test.contains("continue-on-error"));
 }
@@ -101,8 +101,36 @@ fn nothing_is_published_without_the_tests() {
 fn a_job_that_can_publish_without_the_tests_is_caught() {
     let release = workflow("release.yml");
     for planted in ["needs: build", "needs: [test, build]\n    if: always()"] {
-        let changed = release.replace("needs: [test, build]", planted);
-        assert_eq!(ungated_jobs(&changed), ["draft", "publish", "pypi"]);
+        let changed = release.replace("needs: [test, full, build]", planted);
+        assert_eq!(ungated_jobs(&changed, "test"), ["draft", "publish", "pypi"]);
+    }
+}
+
+#[test]
+fn a_release_needs_the_release_suite() {
+    let release = workflow("release.yml");
+    assert_eq!(ungated_jobs(&release, "full"), [""; 0]);
+    let jobs = jobs(&release);
+    assert_eq!(
+        items(&jobs["full"], "uses"),
+        ["./.github/workflows/full.yml"]
+    );
+    assert_eq!(items(&jobs["full"], "suite"), ["release"]);
+    assert!(!workflow("full.yml").contains("continue-on-error"));
+}
+
+/// `workflows.rs` runs both scripts.
+#[test]
+fn the_tested_scripts_publish_and_open_kvm() {
+    let release = workflow("release.yml");
+    let publish = &jobs(&release)["publish"];
+    assert_eq!(items(publish, "run"), ["sh .github/publish.sh"]);
+    assert_eq!(items(publish, "fetch-depth"), ["0"]);
+    for text in [
+        &workflow("test.yml"),
+        include_str!("../../packaging/action/run.py"),
+    ] {
+        assert!(text.contains("packaging/action/open-kvm.sh") && !text.contains("a+rw"));
     }
 }
 
@@ -200,17 +228,35 @@ fn the_security_policy_says_how_to_report() {
 }
 
 #[test]
-fn the_full_tier_has_a_job_and_logs_for_each_part() {
+fn schedules_run_the_nightly_and_the_weekly_suite() {
+    let text = workflow("full.yml");
+    assert_eq!(items(&text, "cron"), [r#""17 1 * * *""#, r#""17 2 * * 0""#]);
+    let suite =
+        "${{ inputs.suite || (github.event.schedule == '17 2 * * 0' && 'weekly' || 'nightly') }}";
+    assert_eq!(items(&text, "SUITE"), [suite]);
+    assert!(text.contains("set -- --analyses-since "));
+    assert!(text.contains(r#" --suite "$SUITE" "$@")"#));
+}
+
+#[test]
+fn the_full_tier_builds_once_and_has_a_job_and_logs_for_each_part() {
     let text = workflow("full.yml");
     let jobs = jobs(&text);
     for (id, expected) in [
-        ("list", "cargo xtask test --full --list --json"),
-        ("part", "part: ${{ fromJSON(needs.list.outputs.parts) }}"),
+        ("build", "run: sh .github/pack-programs.sh"),
+        ("build", "cargo xtask test --full --list --json"),
+        ("part", "part: ${{ fromJSON(needs.build.outputs.parts) }}"),
         ("part", "fail-fast: false"),
         ("part", "PART: ${{ matrix.part }}"),
-        ("part", "run: cargo xtask test --full --part \"$PART\""),
+        ("part", "tar --extract --file programs.tar"),
+        ("part", "xtask test --full --no-build --part \"$PART\""),
         ("part", "name: ${{ steps.logs.outputs.name }}"),
     ] {
         assert!(jobs[id].contains(expected), "{id} lacks {expected}");
     }
+    assert!(!jobs["part"].contains("cargo "));
+    assert_eq!(
+        items(&jobs["build"], "container"),
+        items(&jobs["part"], "image")
+    );
 }

@@ -105,6 +105,92 @@ fn workflows_and_new_python_files_are_clean() {
     assert!(complaints.is_empty(), "{complaints}");
 }
 
+/// Runs a script in an empty directory, and returns its output. `$0` is the project's root.
+#[track_caller]
+fn shell(script: &str) -> String {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-ec", script]).arg(root());
+    // Without the user's configuration of git, and the repository of a hook.
+    command
+        .env_clear()
+        .env("PATH", std::env::var("PATH").unwrap());
+    let output = command.current_dir(&directory).output().unwrap();
+    assert!(output.status.success(), "{}", told(&output));
+    told(&output)
+}
+
+#[test]
+fn a_patch_of_an_older_version_is_not_the_latest_and_moves_no_tag_back() {
+    let script = r#"
+        gh() {
+            case $3 in
+            PATCH) git show-ref -q "${4#*/git/}" && git update-ref "${4#*/git/}" "${6#sha=}" ;;
+            POST) git update-ref "${6#ref=}" "${8#sha=}" ;;
+            *) printf '%s %s %s: ' "$3" "$4" "$5" ;;
+            esac
+        }
+        tag() { git commit -q --allow-empty -m "$1"; git tag -a -m "$1" "$1"; }
+        git init -q
+        git config user.name a
+        git config user.email a@example.org
+        # Its release failed.
+        tag v0.99.0
+        GH_REPO=a/b
+        for GITHUB_REF_NAME in v0.9.0 v0.10.0 v0.9.1 v1.0.0 v0.10.1; do
+            tag $GITHUB_REF_NAME
+            (. "$0/.github/publish.sh")
+            git tag --list 'v?' --format '%(refname:short)=%(subject)' | xargs
+        done"#;
+    expect![[r#"
+        v0.9.0 --draft=false --latest=true: v0=v0.9.0
+        v0.10.0 --draft=false --latest=true: v0=v0.10.0
+        v0.9.1 --draft=false --latest=false: v0=v0.10.0
+        v1.0.0 --draft=false --latest=true: v0=v0.10.0 v1=v1.0.0
+        v0.10.1 --draft=false --latest=false: v0=v0.10.1 v1=v1.0.0
+    "#]]
+    .assert_eq(&shell(script));
+}
+
+#[test]
+fn a_rule_opens_kvm_where_udev_runs() {
+    let script = r#"
+        udevadm() { echo "udevadm $*"; }
+        open_kvm() (. "$0/packaging/action/open-kvm.sh")
+        open_kvm .
+        install -D -m 600 /dev/null dev/kvm
+        open_kvm .
+        stat -c %a dev/kvm
+        install -D /dev/null run/udev/control
+        open_kvm .
+        cat run/udev/rules.d/*.rules"#;
+    expect![[r#"
+        666
+        udevadm control --reload-rules
+        udevadm trigger --name-match=kvm --settle
+        KERNEL=="kvm", MODE="0666"
+    "#]]
+    .assert_eq(&shell(script));
+}
+
+#[test]
+fn the_parts_get_the_programs_of_the_build_and_no_libraries() {
+    let script = r#"
+        mkdir -p target/debug/deps target/tests target/tmp/old
+        (cd target/debug && touch mvm-ci xtask deps/test-1 deps/library.rlib)
+        printf '{"executable":%s}\n' null "\"$PWD/target/debug/deps/test-1\"" >target/tests/programs.json
+        sh "$0/.github/pack-programs.sh"
+        tar --list --file programs.tar"#;
+    expect![[r#"
+        target/debug/deps/test-1
+        target/debug/mvm-ci
+        target/debug/xtask
+        target/tests/programs.json
+        target/tmp/
+    "#]]
+    .assert_eq(&shell(script));
+}
+
 /// What a runner of GitHub has: a folder with a checkout, and files by which steps tell it something.
 struct Runner(TempDir);
 
