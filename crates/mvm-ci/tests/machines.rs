@@ -5,9 +5,9 @@
 
 mod support;
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, io::Write, path::Path, process::Command};
 
-use mvm_lab_core::lab::StartBy;
+use mvm_lab_core::{lab::StartBy, verdict::Verdict};
 use support::check;
 
 #[test]
@@ -21,9 +21,43 @@ fn simple_network_cold() {
     check("simple-network", StartBy::ColdBoot);
 }
 
+/// The demo is the scenario "cluster". Its output fits two screens, and ends with the verdict and
+/// the report.
 #[test]
 fn cluster() {
-    check("cluster", StartBy::Snapshot);
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let demo = || {
+        let output = Command::new(env!("CARGO_BIN_EXE_mvm-ci"))
+            .args(["demo", "--runs", "runs"])
+            .current_dir(directory)
+            .output()
+            .unwrap();
+        std::io::stdout().write_all(&output.stdout).unwrap();
+        std::io::stderr().write_all(&output.stderr).unwrap();
+        output
+    };
+    let mut output = demo();
+    if output.status.code() == Some(i32::from(Verdict::Unknown.exit_code())) {
+        // `println!` would show this only of tests that fail.
+        let notice = b"SECOND TRY of scenario cluster: the first one ended unknown\n";
+        std::io::stdout().write_all(notice).unwrap();
+        output = demo();
+    }
+    assert_eq!(output.status.code(), Some(0));
+
+    let text = String::from_utf8(output.stdout).unwrap();
+    let lines = Vec::from_iter(text.lines());
+    let rows: usize = lines
+        .iter()
+        .map(|line| line.len().div_ceil(100).max(1))
+        .sum();
+    assert!(rows <= 48, "{rows} rows of 100 columns");
+    assert!(!text.contains("never reached") && !text.contains("minute"));
+    let [verdict, folder, report] = lines.last_chunk::<3>().unwrap();
+    assert!(verdict.starts_with("passed in "), "{verdict}");
+    assert!(folder.starts_with("run folder: "), "{folder}");
+    let page = report.strip_prefix("report: ").unwrap().trim_matches('\'');
+    assert!(directory.join(page).is_file(), "{report}");
 }
 
 #[test]

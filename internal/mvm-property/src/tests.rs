@@ -145,6 +145,13 @@ fn the_text_has_the_worst_first_and_says_what_may_be_missing() {
             note: 4 properties came without a catalog, so unreached ones may be missing here
             note: the known failure "typo" matches no property"#]]
     .assert_eq(&table.to_string());
+    expect![[r#"
+        properties: 1 violated, 1 known to fail, 1 unreached, 1 excused, 1 passed
+            violated       always "d": false on n1 at 1.500 s (b.rs:7)
+            known to fail  always "c": false on n1 at 1.500 s (a.rs:7)
+            note: 4 properties came without a catalog, so unreached ones may be missing here
+            note: the known failure "typo" matches no property"#]]
+    .assert_eq(&table.brief());
 }
 
 #[test]

@@ -170,16 +170,25 @@ impl Properties {
         }
         caveats
     }
-}
 
-impl Display for Properties {
-    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+    /// Returns the text for a single run, which names failures and only counts other properties.
+    /// Only a hunt is expected to reach them all.
+    pub fn brief(&self) -> String {
+        let mut rows = self.ranked();
+        rows.retain(|row| matches!(row.status, Status::Violated | Status::KnownFailure));
+        let mut text = String::new();
+        self.write_table(&mut text, &rows)
+            .expect("writing to a string succeeds");
+        text
+    }
+
+    fn write_table(&self, formatter: &mut impl fmt::Write, rows: &[&Property]) -> fmt::Result {
         write!(formatter, "properties: {}", self.summary())?;
-        let widths = self
+        let widths = rows
             .iter()
             .map(|property| property.status.to_string().len());
         let width = widths.max().unwrap_or_default();
-        for group in self.ranked().chunk_by(|a, b| a.status == b.status) {
+        for group in rows.chunk_by(|a, b| a.status == b.status) {
             let start = format!("\n    {:width$}  ", group[0].status);
             for property in group.iter().take(ROWS_MAX) {
                 let (name, observation) = (quoted(&property.name), property.observation());
@@ -200,5 +209,11 @@ impl Display for Properties {
             write!(formatter, "\n    note: {caveat}")?;
         }
         Ok(())
+    }
+}
+
+impl Display for Properties {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        self.write_table(formatter, &self.ranked())
     }
 }

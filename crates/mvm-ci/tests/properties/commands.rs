@@ -55,9 +55,10 @@ fn nothing_of_a_killed_driver_runs_beside_the_last_command() {
           { name = 'eventually_alone', machine = 'one', run = '! pidof sleep' },
         ]";
     project.write("topology.toml", topology);
-    project
-        .run("mvm-ci test .", 0)
-        .has("eventually_alone completes");
+    let ran = project.run("mvm-ci test .", 0);
+    let name = "command eventually_alone completes";
+    assert_eq!(ran.property(name)["status"], "passed");
+    assert!(!ran.0.contains(name), "a single run names only failures");
 }
 
 /// A container without templates, which reports `setup_complete` in `file` and then runs `script`.

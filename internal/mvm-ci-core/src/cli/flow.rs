@@ -108,8 +108,7 @@ pub struct FlowUpArgs {
     /// Memory limit per workflow
     #[arg(long, value_name = "BYTES", default_value = "256M", value_parser = value::bytes)]
     pub memory: u64,
-    /// Maximum WebAssembly instructions between two commands of a workflow; the default takes about
-    /// ten seconds
+    /// Maximum WebAssembly instructions between two commands of a workflow
     #[arg(long, value_name = "COUNT", default_value = "20000000000", value_parser = clap::value_parser!(u64).range(1..))]
     pub instructions: u64,
     /// Per-module limits, in TOML: memory_mib, instructions, journal_mib, run_time_s and runs,

@@ -3,7 +3,12 @@
 use std::process::ExitCode;
 
 use mvm_lab_core::{
-    environment::UnfitError, report, run_folder::shell_line, runner, verdict::Verdict,
+    environment::UnfitError,
+    event::{Event, Listener},
+    report,
+    run_folder::shell_line,
+    runner,
+    verdict::Verdict,
 };
 use mvm_machine_core::host::{HostView, Installer, survey};
 
@@ -21,42 +26,62 @@ pub(super) async fn demo(arguments: DemoArgs) -> CommandResult<ExitCode> {
         let missing = Installer::of_this_user(&view).sentence(found.blocking());
         return Err(UnfitError::Host { missing }.into());
     }
-    let duration = if view.cached_kernel.is_some() {
-        "less than a minute"
-    } else {
-        "a minute or two, since this first run downloads 30 to 100 MB"
-    };
-    run::print_text(
-        arguments.json,
-        &format!(
-            "three machines form a cluster, lose one, split and heal; this takes {duration}\n"
-        ),
-    )?;
+    let mut plan = "three machines form a cluster, lose one, split and heal".to_owned();
+    if view.cached_kernel.is_none() && view.given_kernel.is_none() {
+        plan += "; this first run downloads 30 to 100 MB";
+    }
+    run::print_text(arguments.json, &format!("{plan}\n"))?;
     let scenario = mvm_selftest::demo(&std::env::current_exe()?);
     let listener = if arguments.json {
         report::json_lines(std::io::stdout())
     } else {
-        report::terminal(std::io::stdout(), run::colours(), run::live())
+        short_terminal()
     };
     let options = run::options(&arguments.run, vec!["demo".to_owned()], listener);
     let report = runner::run(&scenario, options).await?;
     run::print_folder(arguments.json, &report)?;
-    if report.verdict == Verdict::Passed {
-        let program = std::env::args().next().unwrap_or_default();
-        run::print_text(arguments.json, &next_step(&shell_line(&[program])))?;
+    let page = report.folder.join(mvm_report::REPORT);
+    if page.exists() {
+        let page = shell_line(&[page.to_string_lossy().into_owned()]);
+        run::print_text(arguments.json, &format!("report: {page}\n"))?;
     }
     Ok(ExitCode::from(report.verdict.exit_code()))
 }
 
-/// Returns the closing message, with commands that create and run a first test.
+/// Returns a reporter whose output fits two screens, and has the next step before the verdict.
+fn short_terminal() -> Listener {
+    let live = run::live();
+    let has_spinners = live.is_some();
+    let mut terminal = report::terminal(std::io::stdout(), run::colours(), live);
+    Box::new(move |stamped| {
+        let event = &stamped.event;
+        if matches!(event, Event::RunEnded { verdict, .. } if *verdict == Verdict::Passed) {
+            let program = std::env::args().next().unwrap_or_default();
+            // A write error must not end the run.
+            let _ = run::print_text(false, &next_step(&shell_line(&[program])));
+        }
+        // Without spinners, each of these would take a line. The report has them.
+        let is_state = matches!(
+            event,
+            Event::Machine { .. }
+                | Event::CameUp { .. }
+                | Event::Service { .. }
+                | Event::Role { .. }
+        );
+        if has_spinners || !is_state {
+            terminal(stamped);
+        }
+    })
+}
+
+/// Returns a message with commands that create and run a first test.
 fn next_step(program: &str) -> String {
     format!(
         "
-three machines formed a cluster; it lost one, was split and healed, and no job was lost
-next, a test of your own, in Python:
-
+no job was lost; next, a test of your own, in Python:
     {program} init script my-test
     {program} test my-test
+
 "
     )
 }

@@ -153,7 +153,7 @@ impl TerminalReporter {
             } => {
                 let properties = &stamped.details.properties;
                 if !properties.is_empty() {
-                    self.line(&properties.to_string());
+                    self.line(&properties.brief());
                 }
                 let remarks = &stamped.details.remarks;
                 self.ended(*verdict, message.as_deref(), remarks, *duration_ms);

@@ -220,7 +220,7 @@ impl Build<'_> {
         machine: &BuildMachine,
         target: &Path,
     ) -> Result<(), DebianError> {
-        self.announce("a minute or two");
+        self.announce();
         let script = self.scratch.join(SCRIPT);
         files::write(&script, self.recipe.customize().as_bytes())?;
         match self.install("root", &script, target) {
@@ -241,7 +241,7 @@ impl Build<'_> {
     /// The root of a user namespace is another user of the host, who may not enter our home and the cache there. So what it
     /// reads is copied.
     fn in_namespace(&self, target: &Path) -> Result<(), DebianError> {
-        self.announce("a minute or two");
+        self.announce();
         let folder = open_folder()?;
         let script = self.scratch.join(SCRIPT);
         let customize = self.recipe.customize_in(folder.path());
@@ -280,8 +280,8 @@ impl Build<'_> {
         reason: String,
         target: &Path,
     ) -> Result<(), DebianError> {
-        self.announce("about six minutes if machines are emulated");
-        tracing::info!("the image is built in a machine, because {reason}");
+        self.announce();
+        tracing::info!("the image is built in a machine, which is slower, because {reason}");
         let script = staging::write_scripts(&self.scratch, &self.recipe.customize_in_machine())?;
         let sources = sources::write(&sources::of(self.recipe.suite)?, &self.scratch)?;
         let options = sources::network_options();
@@ -313,13 +313,13 @@ impl Build<'_> {
         })
     }
 
-    fn announce(&self, time: &str) {
+    fn announce(&self) {
         let packages = match &self.recipe.packages[..] {
             [] => String::new(),
             packages => format!(" with {}", mvm_text::listed(packages)),
         };
         tracing::info!(
-            "building an image of Debian {}{packages}; this takes {time} (first run only)",
+            "building an image of Debian {}{packages} (first run only)",
             self.recipe.suite
         );
     }

@@ -253,7 +253,7 @@ fn build_way(builder: &Path) -> String {
         Rights::Root => "built as root".to_owned(),
         Rights::Namespace => "built in a user namespace".to_owned(),
         Rights::Machine { reason } => format!(
-            "built in a machine, which takes about six minutes if the machine is emulated: {reason}; \
+            "built in a machine, which is slow if the machine is emulated: {reason}; \
              a faster build needs the package uidmap, entries in /etc/subuid and /etc/subgid, \
              and a host that lets mmdebstrap use user namespaces"
         ),

@@ -156,7 +156,7 @@ impl Finding {
             necessity: Necessity::Advised,
             state,
             found,
-            without: "every machine boots cold, which takes seconds, and there are no checkpoints"
+            without: "every machine boots cold, which is slower, and there are no checkpoints"
                 .to_owned(),
             remedy: (state != State::Ok).then(|| Remedy::advice(advice)),
         }
