@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::{loopback::Cluster, shell::said};
 
-const RELEASE: &str = "b3ee9370";
+const RELEASE: &str = "e267d37b";
 /// The number of jobs that must complete in each state of the cluster.
 const JOBS_PER_STEP: usize = 12;
 /// Only a hang takes this long.
@@ -117,7 +117,7 @@ async fn upgrade(released: &Path, leader: Leader) {
         restart(&mut cluster, *node, &new).await;
         let still_old = &order[index + 1..];
         let mut restarts = 0;
-        // The release hands over only when it stops.
+        // A leader hands over when it stops.
         while leader == Leader::New
             && let current = cluster.leader().await
             && still_old.contains(&current)
@@ -128,13 +128,6 @@ async fn upgrade(released: &Path, leader: Leader) {
         }
         serves(&cluster);
         println!("{node} is upgraded; {} leads", cluster.leader().await);
-        if !still_old.is_empty() {
-            let text = said(new.command(&["cluster", "remove", &node.0.to_string()]));
-            assert!(
-                text.contains("upgrade") && text.ends_with("exit 5\n"),
-                "{text}"
-            );
-        }
         for client in [&old, &new] {
             let probe = async || {
                 let text = said(client.command(&["cluster", "status"]));

@@ -1,4 +1,4 @@
-//! Data directories of the releases (commits e2947e4, a8cd51e and b3ee9370) open whole.
+//! Data directories of the releases (commits e2947e4, a8cd51e, b3ee9370 and e267d37b) open whole.
 
 use std::{collections::BTreeMap, fs, io::Read as _, net::TcpListener, path::Path};
 
@@ -283,6 +283,11 @@ fn three_killed_nodes_of_b3ee9370_lose_nothing_acknowledged_and_get_the_new_sche
     (1..=3).for_each(|node| wait_upgraded(&cluster, node));
 }
 
+#[test]
+fn three_killed_nodes_of_e267d37b_lose_nothing_acknowledged() {
+    check_killed_nodes("e267d37b");
+}
+
 /// Waits until a record can be written.
 fn wait_upgraded(cluster: &Cluster, node: usize) {
     wait("the schema is upgraded", || {
@@ -309,6 +314,11 @@ fn a_node_of_a8cd51e_has_all_that_it_had_and_passes_the_check_of_a_backup() {
 #[test]
 fn a_node_of_b3ee9370_has_all_that_it_had_and_passes_the_check_of_a_backup() {
     check_stopped_node("b3ee9370");
+}
+
+#[test]
+fn a_node_of_e267d37b_has_all_that_it_had_and_passes_the_check_of_a_backup() {
+    check_stopped_node("e267d37b");
 }
 
 fn check_stopped_node(release: &str) {

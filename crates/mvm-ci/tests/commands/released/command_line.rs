@@ -7,21 +7,26 @@ use mvm_ci_core::cli::Cli;
 
 /// The help of every command, each below a line `## mvm-ci COMMAND`.
 const HELP: &str = include_str!("../../../../../internal/mvm-node-core/tests/released/cli.txt");
+/// The same of the last release.
+const LAST_HELP: &str =
+    include_str!("../../../../../internal/mvm-node-core/tests/released/e267d37b/cli.txt");
 
 /// Options whose default is another one on purpose: the log's names the crates that there are.
 const DEFAULT_CHANGED: [&str; 1] = ["log"];
 
 #[test]
 fn every_command_takes_what_it_took() {
-    assert_eq!(lost(Cli::command()), [""; 0]);
+    for help in [HELP, LAST_HELP] {
+        assert_eq!(lost(help, Cli::command()), [""; 0]);
+    }
 }
 
 #[test]
-fn exit_codes_are_those_of_the_first_release() {
+fn exit_codes_are_those_of_the_releases() {
     let mut program = Cli::command();
     program.build();
     let mut compared = 0;
-    for section in HELP.split("## ").skip(1) {
+    for section in [HELP, LAST_HELP].concat().split("## ").skip(1) {
         let (title, then) = section.split_once('\n').unwrap();
         let mut names = title.trim().split(' ').skip(1);
         let command = names.try_fold(&program, |command, name| command.find_subcommand(name));
@@ -70,14 +75,14 @@ fn what_a_command_takes_no_more_is_noticed() {
         "mvm-ci console --folder <FOLDER>: must be given",
         "mvm-ci doctor: is gone",
     ];
-    assert_eq!(lost(changed), expected);
+    assert_eq!(lost(HELP, changed), expected);
 }
 
-/// What the first release took, and this command line does not, or takes otherwise.
-fn lost(mut program: Command) -> Vec<String> {
+/// What a release took, and this command line does not, or takes otherwise.
+fn lost(released: &str, mut program: Command) -> Vec<String> {
     program.build();
     let mut lost = Vec::new();
-    for section in HELP.split("## ").skip(1) {
+    for section in released.split("## ").skip(1) {
         let (title, help) = section.split_once('\n').unwrap();
         let title = title.trim();
         let mut names = title.split(' ').skip(1);

@@ -1,15 +1,11 @@
-//! The HTTP interface and the file of topologies, by the documents that describe them: names, types, defaults, and what must be
+//! The HTTP interface and the files of topologies, faults and jobs, by the documents that describe them: names, types, defaults, and what must be
 //! given. Bounds of numbers and lengths are not compared.
 
 use mvm_topology::file_schema;
 use serde_json::{Value, json};
 
+use super::sample;
 use crate::node::Node;
-
-const INTERFACE: &[u8] =
-    include_bytes!("../../../../../internal/mvm-node-core/tests/released/openapi.json.zst");
-const TOPOLOGY: &str =
-    include_str!("../../../../../internal/mvm-node-core/tests/released/topology.schema.json");
 
 #[test]
 fn the_interface_takes_and_answers_what_it_did() {
@@ -21,12 +17,29 @@ fn the_interface_takes_and_answers_what_it_did() {
     let now = runtime.block_on(now);
     let now: Value = serde_json::from_str(&now).unwrap();
     assert_eq!(lost_of_interface(&interface(), &now), [""; 0]);
+    let last = document("e267d37b/openapi.json.zst");
+    assert_eq!(lost_of_interface(&last, &now), [""; 0]);
 }
 
 #[test]
 fn topologies_are_read_as_they_were() {
     let now = serde_json::to_value(file_schema()).unwrap();
     assert_eq!(lost_of_topologies(&topology(), &now), [""; 0]);
+    let last = document("e267d37b/topology.schema.json");
+    assert_eq!(lost_of_topologies(&last, &now), [""; 0]);
+}
+
+/// The tests of `mvm-fault-core` and `mvm-node-core` keep the schemas in `docs` current.
+#[test]
+fn faults_and_job_files_are_read_as_they_were() {
+    let fault = include_str!("../../../../../docs/fault.schema.json");
+    let job_file = include_str!("../../../../../docs/job-file.schema.json");
+    for (name, now) in [("fault", fault), ("job-file", job_file)] {
+        let then = &document(&format!("e267d37b/{name}.schema.json"));
+        let now = &serde_json::from_str::<Value>(now).unwrap();
+        let documents = Documents { then, now };
+        assert_eq!(documents.lost(name, then, now, Writer::User), [""; 0]);
+    }
 }
 
 #[test]
@@ -95,11 +108,15 @@ fn what_is_not_as_it_was_is_noticed() {
 }
 
 fn interface() -> Value {
-    serde_json::from_slice(&zstd::decode_all(INTERFACE).unwrap()).unwrap()
+    document("openapi.json.zst")
 }
 
 fn topology() -> Value {
-    serde_json::from_str(TOPOLOGY).unwrap()
+    document("topology.schema.json")
+}
+
+fn document(name: &str) -> Value {
+    serde_json::from_slice(&sample(name)).unwrap()
 }
 
 /// Tells what of a document, the first one, another one does not keep.
