@@ -109,17 +109,23 @@ fn built_agent() -> PathBuf {
     }
     // Cargo leaves this file in what it packages.
     let is_published = sources.join("Cargo.toml.orig").exists();
-    let agent = if is_published {
+    let (agent, target_folder) = if is_published {
         let copy = output.join("agent-sources");
         copy_alone(&sources, &copy)
             .unwrap_or_else(|error| panic!("could not copy {}: {error}", sources.display()));
-        copy
+        (copy, output.join("agent"))
     } else {
-        sources
+        // Each configuration of this crate has its own `OUT_DIR`, but all need the same agent.
+        let shared = output.ancestors().nth(2).unwrap_or(&output);
+        (sources, shared.join("guest-agent"))
     };
-    let target_folder = output.join("agent");
     build_agent(&agent, &target_folder);
-    target_folder.join(agent_target()).join("agent/mvm-agent")
+    // Another version of this crate may build there next.
+    let built = target_folder.join(agent_target()).join("agent/mvm-agent");
+    let own = output.join("mvm-agent");
+    fs::copy(&built, &own)
+        .unwrap_or_else(|error| panic!("could not copy {}: {error}", built.display()));
+    own
 }
 
 /// Copies a published crate to where cargo can build it: its registry is not to be written to.
@@ -177,6 +183,7 @@ fn build_agent(agent: &Path, target_folder: &Path) {
         "RUSTC_WORKSPACE_WRAPPER",
         "RUSTC",
         "RUSTDOC",
+        "CARGO_INCREMENTAL",
         "CARGO_MAKEFLAGS",
         "MAKEFLAGS",
     ] {

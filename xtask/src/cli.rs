@@ -3,7 +3,7 @@
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 
 /// All automation of mvm-ci
 ///
@@ -31,13 +31,17 @@ pub(crate) enum Task {
     /// Installs packages, builds mvm-ci and fetches a guest kernel, then runs `mvm-ci demo`. To save time, a first build is
     /// not optimised and has no workflow engine; `setup` and `test` replace it with the complete program.
     Demo(DemoOptions),
-    /// Check formatting and clippy's lints, and run the tests
+    /// Run the smoke tests: the lab and the coordinator, through the real program
     ///
-    /// Checks the format, and installs packages as `setup` does and some for tests. Builds the tests, runs `mvm-ci doctor`, and
-    /// then each test in a process of its own, several at a time, with `cargo clippy` beside them. Ends with the slowest tests,
-    /// those that were skipped, and those that failed, with how to run them alone. With arguments it only installs packages and
-    /// runs `cargo test`. --quick runs fewer tests, and --full all of them.
+    /// Installs and builds only what these tests need, on top of the latest build, such as the demo's. Runs each test in a
+    /// process of its own, several at a time, and ends with those that failed, with how to run them alone. With arguments it
+    /// installs the packages of `ci`, and runs `cargo test` on the latest build.
     Test(TestOptions),
+    /// Run the gate: the format, lints, public items, and all tests but the slow ones
+    ///
+    /// Lints while it builds, and starts no test unless all other checks pass. Ends with the CPU time of each phase and of the
+    /// most expensive tests, beside their budget.
+    Ci(CiOptions),
     /// Measure, and print the numbers beside their goals
     Bench(BenchOptions),
     /// Repeat scenarios on real machines many times and count the verdicts
@@ -67,6 +71,14 @@ pub(crate) enum Task {
     Package(PackageOptions),
 }
 
+/// Options of `ci`.
+#[derive(Debug, Args)]
+pub(crate) struct CiOptions {
+    /// Check only the packages that changes since this commit can affect; without a commit, the uncommitted changes
+    #[arg(long, value_name = "COMMIT", num_args = 0..=1, default_missing_value = "HEAD")]
+    pub(crate) changed: Option<String>,
+}
+
 /// Options of `api`.
 #[derive(Debug, Args)]
 pub(crate) struct ApiOptions {
@@ -93,16 +105,20 @@ pub(crate) struct DemoOptions {
 
 /// Options of `test`.
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("recorded").args(["slow", "enabled"]))]
 pub(crate) struct TestOptions {
     /// Arguments for `cargo test`, such as part of a test's name
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub(crate) extra: Vec<String>,
-    /// Run only tests that need no machine and no browser, and no lints; takes less than a minute after the build
+    /// Run the quick tests instead, which need no machine and no browser
     #[arg(long, conflicts_with_all = ["extra", "FullOptions"])]
     pub(crate) quick: bool,
     /// Run only the slow tests, as the part `slow` of the full tier does
     #[arg(long, hide = true, conflicts_with_all = ["extra", "FullOptions", "quick"])]
     pub(crate) slow: bool,
+    /// With --full: run the test programs of its latest build, even if the sources have changed
+    #[arg(long, requires = "recorded", conflicts_with = "resume")]
+    pub(crate) no_build: bool,
     #[command(flatten)]
     pub(crate) full: FullOptions,
 }
@@ -163,7 +179,7 @@ pub(crate) struct BenchOptions {
     /// Also write the numbers to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// `queue` only: up to a million jobs in the queue, which takes a quarter of an hour more each time
+    /// `queue` only: up to a million jobs in the queue, which is much slower
     #[arg(long)]
     pub(crate) large: bool,
     /// `containers`, `deterministic`, `hunt` and `workload` only: run this mvm-ci instead of building one,
@@ -262,7 +278,7 @@ pub(crate) enum Subject {
     /// Workflows on one engine and on three nodes, beside Restate, which is installed from npm for this; replays, and workflows
     /// that sleep
     Flow,
-    /// Time to detection for each bug of `mvm-yardstick`, and runs without bugs; each runs once, in up to three hours together
+    /// Time to detection for each bug of `mvm-yardstick`, and runs without bugs; each runs once
     Hunt,
     /// A job in a machine beside a process job: first output and a compile; and a push to its status in Gitea, which micromamba installs
     Jobs,

@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::cargo::root;
 use crate::cli::DemoOptions;
 use crate::runner::Runner;
-use crate::{program, setup, talk};
+use crate::{program, setup};
 
 pub(crate) async fn demo(runner: &mut Runner, options: DemoOptions) -> anyhow::Result<()> {
     setup::install_for_machines(runner, &[]).await?;
@@ -17,10 +17,5 @@ pub(crate) async fn demo(runner: &mut Runner, options: DemoOptions) -> anyhow::R
         .args(options.extra)
         .current_dir(root())
         .envs(crate::variables::made_absolute());
-    runner.run("demo", command).await?;
-    let program = program.strip_prefix(root()).unwrap_or(&program).display();
-    talk::say(format_args!(
-        "xtask: or a longer test that you can change (docs/scripts.md): {program} test scenarios/simple-network"
-    ));
-    Ok(())
+    runner.run("demo", command).await.map(drop)
 }

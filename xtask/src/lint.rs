@@ -1,14 +1,24 @@
-//! `cargo xtask lint`: what runs before a commit and needs no virtual machine. `cargo xtask test` has its part for the
-//! workspace from here.
+//! `cargo xtask lint`: the checks that need no test. The gate has those of the workspace from here.
 
+use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
-use crate::cargo::{cargo, root};
-use crate::guests;
-use crate::runner::Runner;
-use crate::stop::Stop;
-use crate::talk;
+use anyhow::ensure;
+use serde_json::Value;
 
+use crate::build::Build;
+use crate::cargo::cargo;
+use crate::runner::{Runner, output};
+use crate::stop::Stop;
+use crate::workspace::{self, Package};
+use crate::{guests, talk};
+
+/// Packages with code that the gate's build leaves out, and the feature that enables it.
+const OPTIONAL: [(&str, &str); 3] = [
+    ("mvm-p2p", "iroh"),
+    ("mvm-stepper", "preload"),
+    ("mvm-voidstar", "preload"),
+];
 const FORMAT: [&str; 4] = ["fmt", "--all", "--", "--check"];
 const CLIPPY: [&str; 6] = [
     "clippy",
@@ -22,7 +32,11 @@ const CLIPPY: [&str; 6] = [
 pub(crate) async fn lint(runner: &mut Runner) -> anyhow::Result<()> {
     need_components()?;
     format(runner).await?;
-    runner.run("clippy", clippy()).await?;
+    let packages = workspace::packages()?;
+    Build::Linted.remember()?;
+    runner.run("clippy", build(&packages)).await?;
+    deny_warnings(&packages)?;
+    optional_code(runner, &packages).await?;
     runner
         .run("guests: format", guests::in_workspace(FORMAT))
         .await?;
@@ -63,22 +77,50 @@ pub(crate) async fn format(runner: &mut Runner) -> anyhow::Result<()> {
     runner.run("format", cargo(FORMAT)).await.map(drop)
 }
 
-/// The command that lints the workspace.
-pub(crate) fn clippy() -> Command {
-    let mut command = analysis(CLIPPY[0]);
-    // Not in `analysis`, which also reads releases that lack this crate.
-    command.args(["--features", "mvm-voidstar/preload"]);
-    command.args(&CLIPPY[1..]);
+/// Returns the command that builds and lints all targets of these packages. Lints only warn.
+pub(crate) fn build(packages: &[Package]) -> Command {
+    let mut command = Build::Linted.cargo("build", workspace::names(packages));
+    // `--all-targets` would add test programs for the libraries that have no tests.
+    for (kind, flag) in [
+        ("lib", "--lib"),
+        ("bin", "--bins"),
+        ("example", "--examples"),
+        ("bench", "--bench=*"),
+    ] {
+        command.args(workspace::has(packages, kind).then_some(flag));
+    }
+    command.arg("--tests");
     command
 }
 
-/// A cargo command that reads all code and runs none of it.
-pub(crate) fn analysis(task: &str) -> Command {
-    // With the features, so that their code is linted too. The build of the tests covers the code that is used without them.
-    let mut command = cargo([task, "--features", "mvm-ci/p2p,mvm-stepper/preload"]);
-    // Cargo runs our build scripts again, and one of them builds the guest agent. Any file can stand in, since nothing is run.
-    command.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));
-    command
+/// Fails if [`build`] gave a warning. Cargo repeats those of crates that are up to date.
+pub(crate) fn deny_warnings(packages: &[Package]) -> anyhow::Result<()> {
+    let mut command = build(packages);
+    command.arg("--message-format=json-diagnostic-short");
+    let warnings = String::from_iter(warnings(&output(command)?));
+    ensure!(warnings.is_empty(), "the build has warnings:\n{warnings}");
+    talk::say("xtask: clippy: no warnings");
+    Ok(())
+}
+
+fn warnings(messages: &str) -> BTreeSet<String> {
+    let messages = messages.lines().flat_map(serde_json::from_str::<Value>);
+    messages
+        .filter(|line| line["message"]["level"] == "warning")
+        .filter_map(|line| Some(line["message"]["rendered"].as_str()?.to_owned()))
+        .collect()
+}
+
+/// Lints the code of these packages that [`build`] leaves out.
+pub(crate) async fn optional_code(runner: &mut Runner, packages: &[Package]) -> anyhow::Result<()> {
+    for (package, feature) in OPTIONAL {
+        if workspace::names(packages).any(|name| name == package) {
+            let mut command = cargo(["clippy", "-p", package, "--features", feature]);
+            command.args(&CLIPPY[2..]);
+            runner.run("clippy", command).await?;
+        }
+    }
+    Ok(())
 }
 
 fn succeeds_silently(mut command: Command) -> bool {

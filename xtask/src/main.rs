@@ -7,8 +7,11 @@ mod apt;
 #[path = "../../internal/mvm-machine-core/src/arch/table.rs"]
 mod arch;
 mod bench;
+mod build;
 mod cargo;
+mod ci;
 mod cli;
+mod cost;
 mod demo;
 mod fuzz;
 mod guests;
@@ -26,6 +29,7 @@ mod stop;
 mod talk;
 mod test;
 mod variables;
+mod workspace;
 
 use std::process::ExitCode;
 
@@ -58,6 +62,7 @@ fn perform(task: Task) -> anyhow::Result<()> {
             Task::Setup => setup::setup(&mut runner).await,
             Task::Demo(options) => demo::demo(&mut runner, options).await,
             Task::Test(options) => test::test(&mut runner, options).await,
+            Task::Ci(options) => ci::ci(&mut runner, options).await,
             Task::Bench(options) => bench::bench(&mut runner, options).await,
             Task::Soak(options) => soak::soak(&mut runner, options).await,
             Task::Fuzz(options) => fuzz::fuzz(&mut runner, options).await,

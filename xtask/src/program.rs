@@ -1,28 +1,24 @@
 //! The program `mvm-ci`, for the tasks that run it.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use anyhow::Context;
 
-use crate::cargo::cargo;
+use crate::build::{Build, FEATURES};
 use crate::runner::Runner;
-use crate::talk;
+use crate::{talk, workspace};
 
-pub(crate) const BUILD: [&str; 6] = ["build", "--workspace", "--bin", "mvm-ci", "--test", "tidy"];
+/// Its program has no facades, and without default features no workflow engine.
+pub(crate) const DEMO_PACKAGE: &str = "mvm-ci-core";
 
-/// The program without the workflow engine and the facades.
-const DEMO: [&str; 3] = ["--package", DEMO_PACKAGE, "--no-default-features"];
-const DEMO_PACKAGE: &str = "mvm-ci-core";
-
-/// Builds it, and one small test: for that, cargo chooses the features that its packages have in all tests, which can then use
-/// what is built here.
-pub(crate) async fn build(runner: &mut Runner) -> anyhow::Result<PathBuf> {
-    talk::say(
-        "xtask: build: mvm-ci and the packages that it uses; the first time takes about 10 minutes on two processors",
-    );
-    runner.run("build", cargo(BUILD)).await?;
+/// Builds the complete program.
+pub(crate) async fn build(runner: &mut Runner, build: Build) -> anyhow::Result<PathBuf> {
+    let command = build.cargo("build", ["mvm-ci"]);
+    runner.run("build", command).await?;
+    build.remember()?;
     path()
 }
 
@@ -30,21 +26,32 @@ pub(crate) async fn build(runner: &mut Runner) -> anyhow::Result<PathBuf> {
 /// next complete build. Once there has been one, it is quicker to update that.
 pub(crate) async fn build_for_demo(runner: &mut Runner) -> anyhow::Result<PathBuf> {
     let program = path()?;
-    if has_complete_build(&program) {
-        return build(runner).await;
+    if let Some(latest) = Build::latest().filter(|_| has_complete_build(&program)) {
+        return build(runner, latest).await;
     }
-    talk::say(
-        "xtask: build: mvm-ci, unoptimised and without its workflow engine; the first time takes about 5 minutes on two processors",
-    );
-    let mut command = cargo(["build", "--config", "profile.dev.opt-level=0"]);
-    command.args(DEMO).env("CARGO_INCREMENTAL", "0");
+    talk::say("xtask: build: mvm-ci, unoptimised and without its workflow engine");
+    let mut command = Build::Unoptimised.cargo("build", [DEMO_PACKAGE]);
+    command.arg("--no-default-features");
     runner.run("build", command).await?;
+    Build::Unoptimised.remember()?;
     // A program that is running can be replaced, but not written to.
     let copy = program.with_extension("new");
     fs::copy(program.with_file_name(DEMO_PACKAGE), &copy)
         .and_then(|_| fs::rename(&copy, &program))
         .with_context(|| format!("could not write {program:?}"))?;
     Ok(program)
+}
+
+/// Returns the packages that the demo compiles on x86-64.
+pub(crate) fn demo_packages() -> anyhow::Result<BTreeSet<String>> {
+    let selection = [
+        ["-p", DEMO_PACKAGE],
+        ["-p", FEATURES],
+        ["--no-default-features", "--edges=no-dev"],
+        ["--target", "x86_64-unknown-linux-gnu"],
+    ];
+    let trees = workspace::trees(selection.as_flattened(), "{p}")?;
+    Ok(trees.into_iter().next().unwrap_or_default())
 }
 
 /// Cargo's programs are hard links into `deps`, and the demo's copy is not.
@@ -60,20 +67,15 @@ pub(crate) fn path() -> anyhow::Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::DEMO;
-    use crate::cargo::cargo;
-
-    fn tree(selection: &[&str]) -> String {
-        let mut command = cargo(["tree", "--frozen", "--edges", "no-dev"]);
-        let output = command.args(selection).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    }
+    use crate::workspace::dependencies;
 
     #[test]
     fn the_demo_builds_no_engine_and_no_facade_but_the_package_has_both() {
-        let (demo, package) = (tree(&DEMO), tree(&["--package", "mvm-ci"]));
-        for part in [" wasmtime v", " cranelift-codegen v", "/facades/mvm-"] {
+        let demo = String::from_iter(super::demo_packages().unwrap());
+        let package = dependencies(&["-p", "mvm-ci", "--edges=no-dev"]).unwrap();
+        let package = String::from_iter(package);
+        assert!(demo.contains("mvm-node-core v"));
+        for part in ["wasmtime v", "cranelift-codegen v", "/facades/mvm-"] {
             assert!(!demo.contains(part) && package.contains(part), "{part}");
         }
     }

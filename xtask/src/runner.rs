@@ -9,23 +9,19 @@ use std::pin::pin;
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
-use rustix::process::{Pid, getpgrp, kill_process, kill_process_group, setpriority_process};
+use anyhow::{Context, ensure};
+use rustix::process::{Pid, getpgrp, kill_process, kill_process_group};
 use tokio::process::Child;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::stop::Stop;
 use crate::talk;
 
-const NICENESS_MAX: i32 = 19;
-
 /// Owns the signals of this process from its start to its end.
 pub(crate) struct Runner {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
-    /// Whether children get only the processor time that other processes leave.
-    is_idle: bool,
 }
 
 /// Where the child lives with respect to us.
@@ -41,15 +37,6 @@ impl Runner {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hangup: signal(SignalKind::hangup())?,
-            is_idle: false,
-        })
-    }
-
-    /// A runner for work beside that of another one, at the lowest priority. Both hear every signal.
-    pub(crate) fn in_idle_time() -> io::Result<Self> {
-        Ok(Self {
-            is_idle: true,
-            ..Self::new()?
         })
     }
 
@@ -89,12 +76,6 @@ impl Runner {
         let mut child = tokio::process::Command::from(command)
             .spawn()
             .with_context(|| format!("could not start `{text}`"))?;
-        if self.is_idle
-            && let Some(pid) = pid(&child)
-        {
-            // It may have ended already.
-            let _ = setpriority_process(Some(pid), NICENESS_MAX);
-        }
         let (status, interrupted) = self.wait(&mut child, group).await?;
         if interrupted {
             return Err(Stop::Interrupted {
@@ -161,6 +142,20 @@ fn owns_terminal() -> bool {
     let stdin = io::stdin();
     stdin.is_terminal()
         && rustix::termios::tcgetpgrp(&stdin).is_ok_and(|foreground| foreground == getpgrp())
+}
+
+/// Runs a short command, and returns its output. A failure includes its messages.
+pub(crate) fn output(mut command: Command) -> anyhow::Result<String> {
+    let text = describe(&command);
+    let output = command.output();
+    let output = output.with_context(|| format!("could not start `{text}`"))?;
+    ensure!(
+        output.status.success(),
+        "`{text}` ended with {}: {}",
+        output.status,
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// The command as a person would type it.

@@ -481,7 +481,8 @@ fn tier_complaints(scenarios: &BTreeSet<String>, full: &[String], tests: &str) -
     let is_ordinary = |name: &str| {
         let calls = ["check", "check_folder"].map(|function| format!("{function}(\"{name}\""));
         let is_call = |line: &str| calls.iter().any(|call| line.trim().starts_with(call));
-        tests.lines().any(is_call)
+        // `mvm-ci demo` runs the scenario `cluster`.
+        tests.lines().any(is_call) || (name == "cluster" && tests.contains(".args([\"demo\""))
     };
     let list = "xtask/src/test/full/scenarios.rs";
     let untested = scenarios

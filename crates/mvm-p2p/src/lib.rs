@@ -130,3 +130,11 @@ pub enum DialError {
         why: String,
     },
 }
+
+/// The gate compiles other crates only without the feature `iroh`. They spawn these futures, so
+/// both transports must keep them `Send`.
+const _: fn(&Dialer, &Listener, ListenOptions) = |dialer, listener, options| {
+    fn is_send(_: impl Send) {}
+    is_send(dialer.open(&listener.address(), std::time::Duration::ZERO));
+    is_send((Listener::bind(options), listener.run(), listener.close()));
+};

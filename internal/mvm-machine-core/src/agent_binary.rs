@@ -13,6 +13,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn this_configuration_has_no_build_directory_of_its_own_for_it() {
+        let mut entries = std::fs::read_dir(env!("OUT_DIR")).unwrap();
+        assert!(entries.all(|entry| entry.unwrap().path().is_file()));
+    }
+
+    #[test]
     fn it_is_small_and_static() {
         assert!(
             BYTES.len() <= 2400 << 10,

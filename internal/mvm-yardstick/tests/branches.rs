@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(clippy::print_stdout, reason = "a long test shows its progress")]
 
+mod support;
+
 use std::{
     fs,
     io::{BufRead as _, BufReader},
@@ -28,13 +30,8 @@ fn each_branch_replays_exactly_from_its_root() {
         .unwrap()
         .keep();
     // A build during the test must not change its inputs.
-    for name in ["mvm-ci", "mvm-yardstick"] {
-        fs::copy(
-            Path::new(YARDSTICK).with_file_name(name),
-            directory.join(name),
-        )
-        .unwrap();
-    }
+    fs::copy(support::mvm_ci(), directory.join("mvm-ci")).unwrap();
+    fs::copy(YARDSTICK, directory.join("mvm-yardstick")).unwrap();
     let mut init = command(&directory, "mvm-yardstick init cluster");
     assert!(init.status().unwrap().success());
     // Each client is a process that each replay must start under emulation.

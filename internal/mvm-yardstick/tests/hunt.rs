@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::{fs, path::Path, process::Command};
+mod support;
+
+use std::{fs, process::Command};
 
 const YARDSTICK: &str = env!("CARGO_BIN_EXE_mvm-yardstick");
 /// Keeps the servers' assertions from ending a hunt before its history shows the bug.
@@ -28,14 +30,12 @@ fn test_edited(
     assert!(written.unwrap().success());
     let path = folder.path().join("topology.toml");
     fs::write(&path, edit(fs::read_to_string(&path).unwrap())).unwrap();
-    let mut command = Command::new(Path::new(YARDSTICK).with_file_name("mvm-ci"));
+    let mut command = Command::new(support::mvm_ci());
     command
         .args(["test", "."])
         .args(flags.split(' '))
         .current_dir(&folder);
-    let output = command
-        .output()
-        .expect("mvm-ci is built first: cargo build -p mvm-ci");
+    let output = command.output().unwrap();
     (
         output.status.code(),
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),

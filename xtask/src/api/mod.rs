@@ -12,13 +12,16 @@ mod tests;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
-use crate::cargo::{root, target};
+use crate::build::Build;
+use crate::cargo::{cargo, root, target};
 use crate::cli::ApiOptions;
 use crate::runner::Runner;
+use crate::workspace::{self, Package};
 use crate::{lint, talk};
 
 const LISTS: &str = "tests/api";
@@ -27,8 +30,27 @@ const RUSTDOC: &str = "xtask/src/api/rustdoc.sh";
 const CLI_FACADE: &str = "mvm_ci_library";
 
 pub(crate) async fn api(runner: &mut Runner, options: ApiOptions) -> anyhow::Result<()> {
+    need_pinned_rustdoc()?;
+    lint::need_components()?;
+    compare(&document_built(runner).await?, options)
+}
+
+/// Checks the lists for the gate, if one of these packages is released.
+pub(crate) async fn check_built(runner: &mut Runner, packages: &[Package]) -> anyhow::Result<()> {
+    if let Err(error) = need_pinned_rustdoc() {
+        talk::say(format_args!("xtask: api: not checked, {error}"));
+        return Ok(());
+    }
+    let released = released(&root());
+    if !workspace::names(packages).any(|name| released.contains(&name.replace('-', "_"))) {
+        return Ok(());
+    }
+    compare(&document_built(runner).await?, ApiOptions { update: false })
+}
+
+fn compare(docs: &Value, options: ApiOptions) -> anyhow::Result<()> {
     let committed = read_lists()?;
-    let current = items::list(&document(runner, &root()).await?, &committed);
+    let current = items::list(docs, &committed);
     let lost = items::missing(&committed, &current);
     ensure!(
         lost.is_empty(),
@@ -51,28 +73,43 @@ pub(crate) async fn api(runner: &mut Runner, options: ApiOptions) -> anyhow::Res
     Ok(())
 }
 
-/// Returns whether rustdoc is that of `rust-version`, which wrote the lists. Its JSON is unstable.
-pub(crate) fn has_pinned_rustdoc() -> bool {
+/// Fails unless rustdoc is that of `rust-version`, which wrote the lists. Its JSON is unstable.
+fn need_pinned_rustdoc() -> anyhow::Result<()> {
     let expected = concat!("rustdoc ", env!("CARGO_PKG_RUST_VERSION"), ".");
     let version = crate::cargo::in_root("rustdoc").arg("--version").output();
-    version.is_ok_and(|version| version.stdout.starts_with(expected.as_bytes()))
-}
-
-/// Returns the linked JSON of the libraries in the workspace at `tree`.
-async fn document(runner: &mut Runner, tree: &Path) -> anyhow::Result<Value> {
     ensure!(
-        has_pinned_rustdoc(),
+        version.is_ok_and(|version| version.stdout.starts_with(expected.as_bytes())),
         "the lists of public items need Rust {0}: run `cargo +{0} xtask`",
         env!("CARGO_PKG_RUST_VERSION")
     );
-    let mut command = lint::analysis("doc");
-    // With the examples, dependencies have the features with which clippy has checked them.
-    command
-        .args(["--workspace", "--lib", "--examples", "--no-deps", "--quiet"])
-        .current_dir(tree)
-        .env("CARGO_TARGET_DIR", target())
-        .env("RUSTDOC", root().join(RUSTDOC));
-    runner.run("api", command).await?;
+    Ok(())
+}
+
+/// Returns the linked JSON of our libraries, from the gate's build.
+async fn document_built(runner: &mut Runner) -> anyhow::Result<Value> {
+    let mut built = Build::Linted.cargo("test", []);
+    built.args(["--workspace", "--doc"]);
+    // Only this crate has other public items with a feature that the build lacks. With the
+    // examples, its dependencies have the features with which clippy has checked them.
+    let mut p2p = cargo(["doc", "-p", "mvm-p2p", "--features", "iroh"]);
+    p2p.args(["--lib", "--examples", "--no-deps", "--quiet"]);
+    document(runner, &root(), [built, p2p]).await
+}
+
+/// Runs cargo commands that call rustdoc, and links the JSON of the libraries at `tree`.
+async fn document(
+    runner: &mut Runner,
+    tree: &Path,
+    commands: impl IntoIterator<Item = Command>,
+) -> anyhow::Result<Value> {
+    for mut command in commands {
+        command
+            .current_dir(tree)
+            .env("CARGO_TARGET_DIR", target())
+            .env("XTASK_JSON_DIRECTORY", target().join("doc"))
+            .env("RUSTDOC", root().join(RUSTDOC));
+        runner.run("api", command).await?;
+    }
     let read = |name: &String| {
         let path = target().join(format!("doc/{name}.json"));
         let json = fs::read(&path).with_context(|| format!("could not read {path:?}"))?;

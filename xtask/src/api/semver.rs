@@ -5,27 +5,30 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 
-use super::{document, items, read_lists};
-use crate::cargo::{in_root, install, root, target};
+use super::{document, items, need_pinned_rustdoc, read_lists};
+use crate::cargo::{cargo, in_root, install, root, target};
 use crate::runner::Runner;
 use crate::talk;
 
 /// The latest release.
-const BASELINE: &str = "b3ee9370";
+const BASELINE: &str = "e267d37b";
 const TOOL: &str = "cargo-semver-checks";
 const TOOL_VERSION: &str = "0.51.0";
 
 pub(crate) async fn semver(runner: &mut Runner) -> anyhow::Result<()> {
+    need_pinned_rustdoc()?;
     let folder = target().join("semver");
     let tree = unpack_baseline(runner, &folder).await?;
     let mut check = in_root(install(runner, TOOL, TOOL_VERSION, &folder).await?);
     check.args(["semver-checks", "--release-type", "minor"]);
     let committed = read_lists()?;
     for (side, tree) in [("baseline", tree), ("current", root())] {
-        let docs = document(runner, &tree).await?;
-        let mut lost = items::missing(&items::list(&docs, &committed), &committed);
-        // A hidden trait bounded this parameter, so only its default was released.
-        lost.retain(|line| !line.contains("shrink::Case<F>"));
+        let mut command = cargo(["doc", "--workspace", "--lib", "--no-deps", "--quiet"]);
+        command.args(["--features", "mvm-ci/p2p,mvm-stepper/preload"]);
+        // Nothing is run, so any file can stand in for the guest agent.
+        command.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));
+        let docs = document(runner, &tree, [command]).await?;
+        let lost = items::missing(&items::list(&docs, &committed), &committed);
         ensure!(
             lost.is_empty(),
             "tests/api lacks these {side} items:\n  {}",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use super::{RUSTDOC, has_pinned_rustdoc, items, link};
+use super::{RUSTDOC, items, link, need_pinned_rustdoc};
 use crate::cargo::root;
 
 const RELEASE: &str = "
@@ -37,7 +37,7 @@ fn list(internal: &str, facade: &str) -> BTreeSet<String> {
 
 #[test]
 fn a_change_behind_a_facade_is_caught() {
-    if !has_pinned_rustdoc() {
+    if need_pinned_rustdoc().is_err() {
         return crate::talk::say("skipped: rustdoc is not that of rust-version");
     }
     let released = list("", RELEASE);

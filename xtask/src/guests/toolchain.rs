@@ -79,7 +79,7 @@ impl Toolchain {
             }
         }
         talk::say(
-            "xtask: guests: fetches Debian's compiler for WebAssembly and builds its library; takes about two minutes",
+            "xtask: guests: fetches Debian's compiler for WebAssembly and builds its library",
         );
         // It gets its name when it is whole.
         let place = all.join(format!("unfinished-{}", process::id()));

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::build::Build;
 use crate::cargo::root;
 use crate::runner::Runner;
 use crate::stop::{Stop, is_refusal};
@@ -27,7 +28,7 @@ pub(crate) async fn setup(runner: &mut Runner) -> anyhow::Result<()> {
 /// Gets all that machines need, and packages for `more`; returns the program that runs machines.
 pub(crate) async fn ready(runner: &mut Runner, more: &[Purpose]) -> anyhow::Result<PathBuf> {
     install_for_machines(runner, more).await?;
-    let program = program::build(runner).await?;
+    let program = program::build(runner, Build::Optimised).await?;
     fetch(runner, &program).await?;
     Ok(program)
 }

@@ -18,7 +18,7 @@ pub(crate) enum Purpose {
     DebianImages,
     /// Minimal machines with `firewall = true`, which get the host's programs. Tests and scenarios use them.
     Firewalls,
-    /// `cargo xtask test`.
+    /// `cargo xtask ci`.
     Tests,
     /// `cargo xtask test --full`.
     FullTier,
@@ -123,7 +123,7 @@ const PACKAGES: &[Package] = &[
         Purpose::DebianImages,
         "newuidmap",
         "uidmap",
-        "Debian images are built in a machine, which takes minutes longer, unless root builds them",
+        "Debian images are built in a machine, which is slower, unless root builds them",
     ),
     package(
         Purpose::Firewalls,

@@ -1,7 +1,8 @@
-//! `cargo xtask test`: everything that must hold before a merge. Lints are in `lint`, repetitions in `soak`.
+//! `cargo xtask test`, and the running of tests for the gate, which is in `ci`.
 //!
-//! Cargo builds the [`programs`], and [`tiers`] selects their tests. [`run`] runs these in the order of [`schedule`], each in a
-//! [`process`] of its own, and [`report`] prints the results. The parts of `--full` are in [`full`].
+//! [`tiers`] selects tests, and cargo builds their [`programs`]. [`run`] runs them in the order of
+//! [`schedule`], each in a [`process`] of its own, and [`report`] prints the results. The parts of
+//! `--full` are in [`full`].
 
 mod full;
 mod process;
@@ -11,41 +12,92 @@ mod run;
 mod schedule;
 mod tiers;
 
-use std::env;
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Instant;
+use std::{env, fs};
 
 use anyhow::{Context, ensure};
 
-use crate::cargo::{cargo, target};
-use crate::cli::{ApiOptions, TestOptions};
+use crate::build::Build;
+use crate::cargo::target;
+use crate::cli::TestOptions;
 use crate::runner::Runner;
 use crate::setup::Purpose;
-use crate::{api, lint, program, setup, talk};
-use tiers::Tier;
+use crate::stop::is_refusal;
+use crate::{program, setup, talk};
+use process::Verdict;
+pub(crate) use programs::{Program, build_packages, declared};
+pub(crate) use tiers::{Suite, entries};
+
+const LEFT_TO_THE_GATE: &str = "\
+xtask: left to `cargo xtask ci`: the format, lints, public items, doctests and most unit tests;
+       the tests of each fault and command, of Debian machines, real databases and pages";
+const CPU_TIMES: &str = "cpu.json";
 
 pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::Result<()> {
     if options.full.enabled {
-        return full::full(runner, options.full).await;
+        return full::full(runner, options.full, options.no_build).await;
     }
-    // Snapshots are recorded in source files, which only one process at a time may write.
-    let is_recording = env::var_os("UPDATE_EXPECT").is_some();
-    ensure!(
-        !(is_recording && (options.quick || options.slow)),
-        "a tier cannot record snapshots; name the tests: UPDATE_EXPECT=1 cargo xtask test -p PACKAGE"
-    );
-    if options.quick {
-        setup::install(runner, &[], &[Purpose::Build]).await?;
-        return run_tiers(runner, &[Tier::Quick]).await;
+    if !options.extra.is_empty() || (is_recording() && !options.quick && !options.slow) {
+        return cargo_test(runner, &options.extra).await;
     }
-    // With arguments the work is not finished yet, so nothing is linted.
-    let is_all = options.extra.is_empty() && !is_recording;
-    if is_all && !options.slow {
-        // Before a long build.
-        lint::need_components()?;
-        lint::format(runner).await?;
+    refuse_recording()?;
+    let begin = Instant::now();
+    let (suite, programs) = if options.slow {
+        install_for_all(runner).await?;
+        let programs = match options.no_build {
+            true => programs::read(&folder()?)?,
+            false => programs::build_all(runner, &folder()?).await?,
+        };
+        (Suite::Slow, programs)
+    } else {
+        let (suite, purposes): (Suite, &[Purpose]) = match options.quick {
+            true => (Suite::Quick, &[]),
+            false => (Suite::Smoke, &[Purpose::Machines, Purpose::Scripts]),
+        };
+        setup::install(runner, purposes, &[Purpose::Build]).await?;
+        (suite, programs::build_suite(runner, suite).await?)
+    };
+    if suite != Suite::Quick {
+        let program = program::path()?;
+        setup::fetch(runner, &program).await?;
+        setup::doctor(runner, &program).await?;
     }
+    let built = begin.elapsed();
+    run_suite(runner, programs, suite).await?;
+    talk::say(format_args!(
+        "xtask: all tests passed; set-up and build {:.1} s, tests {:.1} s",
+        built.as_secs_f64(),
+        (begin.elapsed() - built).as_secs_f64()
+    ));
+    if suite == Suite::Smoke {
+        talk::say(LEFT_TO_THE_GATE);
+    }
+    Ok(())
+}
+
+/// Runs `cargo test` on the latest build, so that a failed test runs again as it did.
+async fn cargo_test(runner: &mut Runner, arguments: &[String]) -> anyhow::Result<()> {
+    match install_for_all(runner).await {
+        // The named tests may need none of them.
+        Err(error) if is_refusal(&error) => talk::say(format_args!(
+            "xtask: set-up: continuing, but some tests may fail or be skipped: {error:#}"
+        )),
+        installed => installed?,
+    }
+    let selections = ["-p", "--package", "--workspace"];
+    let selects = |word: &String| selections.iter().any(|flag| word.starts_with(flag));
+    let mut command = Build::latest()
+        .unwrap_or(Build::Optimised)
+        .cargo("test", []);
+    command.args((!arguments.iter().any(selects)).then_some("--workspace"));
+    command.arg("--no-fail-fast").args(arguments);
+    runner.run("test", command).await.map(drop)
+}
+
+/// Installs the packages that any test of the gate needs.
+pub(crate) async fn install_for_all(runner: &mut Runner) -> anyhow::Result<()> {
     let mut required = vec![
         Purpose::Machines,
         Purpose::Scripts,
@@ -53,90 +105,54 @@ pub(crate) async fn test(runner: &mut Runner, options: TestOptions) -> anyhow::R
         Purpose::Tests,
     ];
     required.extend(setup::is_debian().then_some(Purpose::BrowserTest));
-    setup::install(runner, &required, &[Purpose::Build, Purpose::DebianImages]).await?;
-    if options.slow {
-        return run_tiers(runner, &[Tier::Slow]).await;
-    }
-    if !is_all {
-        // With `--workspace`, cargo would pass over a `--package` among the arguments. Without, it takes all packages too.
-        let mut command = programs::cargo_test(["--no-fail-fast"]);
-        command.args(options.extra);
-        return runner.run("test", command).await.map(drop);
-    }
-    run_tiers(runner, &[Tier::Quick, Tier::Ordinary]).await
+    setup::install(runner, &required, &[Purpose::Build, Purpose::DebianImages]).await
 }
 
-/// Builds all tests, and runs those of these tiers. The ordinary tier includes the lints and the examples.
-async fn run_tiers(runner: &mut Runner, tiers: &[Tier]) -> anyhow::Result<()> {
-    talk::say(
-        "xtask: build: the whole project and its tests; the first time takes about 12 minutes on two processors",
-    );
-    let folder = folder()?;
-    let (built, programs) = programs::build(runner, &folder).await?;
-    if tiers != [Tier::Quick] {
-        let program = program::path()?;
-        setup::fetch(runner, &program).await?;
-        setup::doctor(runner, &program).await?;
-    }
-    let begin = Instant::now();
+/// Runs the tests of a suite that are in these programs, and prints the summary.
+pub(crate) async fn run_suite(
+    runner: &mut Runner,
+    programs: Vec<Program>,
+    suite: Suite,
+) -> anyhow::Result<()> {
+    let names = Vec::from_iter(programs.iter().map(Program::to_string));
     let tests = programs::tests(programs);
-    let tests = tiers::select(runner.until_interrupted("test", tests).await??, tiers)?;
-    let lints = tiers.contains(&Tier::Ordinary);
-    let complaints = folder.join("clippy.log");
-    let linting = async {
-        match lints {
-            true => lint_in_idle_time(&complaints).await,
-            false => Ok(()),
-        }
-    };
-    let (linted, results) = tokio::join!(linting, run::run(runner, tests, run::LIMITS, &folder));
-    let results = results?;
-    let rest = match (&results.interrupted, linted) {
-        (None, Ok(())) if lints => examples(runner).await,
-        (_, linted) => linted,
-    };
+    let tests = suite.select(&names, runner.until_interrupted("test", tests).await??)?;
+    let folder = folder()?;
+    let results = run::run(runner, tests, run::LIMITS, &folder).await?;
     talk::data(&report::summary(&results.ended, results.total))?;
-    if rest.is_err() {
-        talk::say(fs::read_to_string(&complaints).unwrap_or_default());
-    }
-    let verdict = results.verdict().map_err(anyhow::Error::from).and(rest);
-    let passed = match verdict {
-        Ok(()) => "all tests passed; ",
-        Err(_) => "",
-    };
-    talk::say(format_args!(
-        "xtask: {passed}build {:.1} s, tests{} {:.1} s",
-        built.as_secs_f64(),
-        if lints { " and lints" } else { "" },
-        begin.elapsed().as_secs_f64()
-    ));
-    verdict
+    let times = results.ended.iter();
+    let times = BTreeMap::from_iter(times.map(|one| (one.test.to_string(), one.cpu_seconds)));
+    // Without them, the gate only prints less.
+    let _ = fs::write(folder.join(CPU_TIMES), serde_json::to_vec_pretty(&times)?);
+    let has_skips = results
+        .ended
+        .iter()
+        .any(|one| one.verdict == Verdict::Skipped);
+    results.verdict()?;
+    ensure!(
+        !(has_skips && suite == Suite::Smoke),
+        "a smoke test was skipped, so its feature is untested; the summary has the reason"
+    );
+    Ok(())
 }
 
-/// Lints the workspace and checks its public items while tests wait. Clippy's output goes to a
-/// file, for the summary.
-async fn lint_in_idle_time(complaints: &Path) -> anyhow::Result<()> {
-    let file =
-        File::create(complaints).with_context(|| format!("could not write {complaints:?}"))?;
-    let mut command = lint::clippy();
-    command.env("CARGO_TERM_QUIET", "true").stderr(file);
-    let mut runner = Runner::in_idle_time()?;
-    runner.run("clippy, beside the tests", command).await?;
-    if !api::has_pinned_rustdoc() {
-        talk::say(concat!(
-            "xtask: api: not checked, it needs Rust ",
-            env!("CARGO_PKG_RUST_VERSION")
-        ));
-        return Ok(());
-    }
-    api::api(&mut runner, ApiOptions { update: false }).await
+/// Returns the CPU seconds of each test of the suite that ran last.
+pub(crate) fn cpu_times() -> anyhow::Result<BTreeMap<String, f64>> {
+    let text = fs::read(folder()?.join(CPU_TIMES)).unwrap_or_default();
+    Ok(serde_json::from_slice(&text).unwrap_or_default())
 }
 
-/// Runs the examples in the documentation, which are in no test program. Few crates have some; to name them would have cargo
-/// choose other features for what they depend on, and build that again.
-async fn examples(runner: &mut Runner) -> anyhow::Result<()> {
-    let command = cargo(["test", "--workspace", "--doc", "--no-fail-fast"]);
-    runner.run("examples", command).await.map(drop)
+/// Snapshots are recorded in source files, which only one process at a time may write.
+pub(crate) fn refuse_recording() -> anyhow::Result<()> {
+    ensure!(
+        !is_recording(),
+        "a tier cannot record snapshots; name the tests: UPDATE_EXPECT=1 cargo xtask test -p PACKAGE"
+    );
+    Ok(())
+}
+
+fn is_recording() -> bool {
+    env::var_os("UPDATE_EXPECT").is_some()
 }
 
 /// Keeps the times of tests for the next run, and the output of those that failed.

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::programs::Test;
+use crate::cost;
 
 /// Only the end of a longer output is read.
 const READ_BYTES_MAX: u64 = 1 << 20;
@@ -48,6 +49,7 @@ pub(super) struct Ended {
     /// Why, unless its output says so.
     pub(super) reason: String,
     pub(super) took: Duration,
+    pub(super) cpu_seconds: f64,
     /// What it said of scenarios that it ran twice.
     pub(super) second_tries: Vec<String>,
     /// The last lines that it printed.
@@ -64,7 +66,7 @@ pub(super) async fn run(
     mut stop: watch::Receiver<()>,
 ) -> Ended {
     let begin = Instant::now();
-    let ran = execute(&test, limits, &log, &mut stop).await;
+    let (ran, cpu_seconds) = cost::measure(execute(&test, limits, &log, &mut stop)).await;
     let took = begin.elapsed();
     let (mut verdict, mut reason, output) = ran.unwrap_or_else(|error| {
         let reason = format!("could not run it: {error}");
@@ -84,6 +86,7 @@ pub(super) async fn run(
         verdict,
         reason,
         took,
+        cpu_seconds,
         second_tries,
         output: shown.join("\n"),
         log,

@@ -1,27 +1,29 @@
 //! The test programs that cargo builds, and the tests in them.
 
-use std::env;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde::Deserialize;
 use tokio::task::JoinSet;
 
-use crate::cargo::{cargo, root};
+use super::Suite;
+use crate::build::Build;
+use crate::cargo::cargo;
 use crate::runner::Runner;
+use crate::workspace::{self, Package, Target};
+use crate::{lint, program};
 
-/// What cargo calls in the compiler's place. Cargo reuses what was built with it or without it.
-const WRAPPER: &str = "xtask/src/test/unoptimised.sh";
-const WRAPPER_VARIABLE: &str = "CARGO_BUILD_RUSTC_WRAPPER";
+/// Cargo's messages from the latest build of all programs.
+const ALL: &str = "programs.json";
 
 /// A test program.
 #[derive(Debug)]
-pub(super) struct Program {
+pub(crate) struct Program {
     pub(super) package: String,
     /// Its name within the package: `lib` for the tests in a library's source.
     pub(super) name: String,
@@ -55,43 +57,101 @@ struct Artifact {
 }
 
 #[derive(Deserialize)]
-struct Target {
-    kind: Vec<String>,
-    name: String,
-}
-
-#[derive(Deserialize)]
 struct Profile {
     test: bool,
 }
 
-/// `cargo test` with these arguments, which compiles test programs quickly.
-pub(super) fn cargo_test<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Command {
-    let mut command = cargo(["test"]);
-    command.args(arguments);
-    // A wrapper that the user's environment names, such as a cache, goes first: `RUSTC_WRAPPER` overrides this variable.
-    if env::var_os(WRAPPER_VARIABLE).is_none() {
-        command.env(WRAPPER_VARIABLE, root().join(WRAPPER));
-    }
-    command
+/// Builds all test programs, and records them in `folder`.
+pub(super) async fn build_all(runner: &mut Runner, folder: &Path) -> anyhow::Result<Vec<Program>> {
+    let mut command = Build::Optimised.cargo("test", []);
+    command.args(["--workspace", "--no-run"]);
+    let programs = build(runner, command, &folder.join(ALL)).await?;
+    Build::Optimised.remember()?;
+    Ok(programs)
 }
 
-/// Builds all test programs, and returns how long that took. What the compiler says goes to the terminal, and cargo's list of
-/// programs to a file in `folder`.
-pub(super) async fn build(
+/// Returns the programs that [`build_all`] has recorded.
+pub(super) fn read(folder: &Path) -> anyhow::Result<Vec<Program>> {
+    read_messages(&folder.join(ALL)).context("nothing is built yet; leave out --no-build")
+}
+
+/// Builds and lints all targets of these packages, and returns their test programs.
+pub(crate) async fn build_packages(
     runner: &mut Runner,
-    folder: &Path,
-) -> anyhow::Result<(Duration, Vec<Program>)> {
-    let list = folder.join("programs.json");
-    let mut command = cargo_test([
-        "--workspace",
-        "--no-run",
-        "--message-format=json-render-diagnostics",
-    ]);
-    command.stdout(File::create(&list).with_context(|| format!("could not write {list:?}"))?);
-    let took = runner.run("build", command).await?;
-    let messages = fs::read_to_string(&list).with_context(|| format!("could not read {list:?}"))?;
-    Ok((took, programs(&messages)))
+    packages: &[Package],
+) -> anyhow::Result<Vec<Program>> {
+    Build::Linted.remember()?;
+    build(
+        runner,
+        lint::build(packages),
+        &super::folder()?.join("gate.json"),
+    )
+    .await
+}
+
+/// Builds only the programs of a suite, on top of the latest build.
+pub(super) async fn build_suite(runner: &mut Runner, suite: Suite) -> anyhow::Result<Vec<Program>> {
+    // `--lib` applies to every selected package, so unit tests need a command of their own.
+    let mut groups: BTreeMap<bool, Vec<Program>> = BTreeMap::new();
+    for program in declared()? {
+        if suite.needs(&program.to_string())? {
+            groups
+                .entry(program.name == "lib")
+                .or_default()
+                .push(program);
+        }
+    }
+    let latest = Build::latest().unwrap_or(Build::Unoptimised);
+    latest.remember()?;
+    let mut programs = Vec::new();
+    for group in groups.values() {
+        let packages = BTreeSet::from_iter(group.iter().map(|one| one.package.as_str()));
+        let selections = BTreeSet::from_iter(group.iter().map(|one| &one.selection));
+        let mut command = latest.cargo("test", packages);
+        command.arg("--no-run");
+        command.args(selections.iter().flat_map(|flags| flags.split(' ')));
+        programs.extend(build(runner, command, &super::folder()?.join("suite.json")).await?);
+    }
+    Ok(programs)
+}
+
+/// Returns the test programs of all manifests, without their executables.
+pub(crate) fn declared() -> anyhow::Result<Vec<Program>> {
+    let mut programs = Vec::new();
+    for package in workspace::packages()? {
+        let targets = package.targets.iter().filter(|target| target.test);
+        programs.extend(targets.map(|target| {
+            Program::new(
+                package.directory(),
+                target.kind(),
+                &target.name,
+                PathBuf::new(),
+            )
+        }));
+    }
+    Ok(programs)
+}
+
+/// The compiler's messages go to the terminal, and cargo's to the file `messages`.
+async fn build(
+    runner: &mut Runner,
+    mut command: Command,
+    messages: &Path,
+) -> anyhow::Result<Vec<Program>> {
+    // A failed build must leave no list that lacks some programs.
+    let partial = messages.with_extension("partial");
+    let unwritable = || format!("could not write {}", messages.display());
+    command.arg("--message-format=json-render-diagnostics");
+    command.stdout(File::create(&partial).with_context(unwritable)?);
+    runner.run("build", command).await?;
+    fs::rename(partial, messages).with_context(unwritable)?;
+    read_messages(messages)
+}
+
+fn read_messages(file: &Path) -> anyhow::Result<Vec<Program>> {
+    let messages = fs::read_to_string(file);
+    let messages = messages.with_context(|| format!("could not read {}", file.display()))?;
+    Ok(programs(&messages))
 }
 
 /// Finds the test programs in cargo's messages.
@@ -99,9 +159,11 @@ fn programs(messages: &str) -> Vec<Program> {
     let messages = messages.lines();
     let artifacts = messages.filter_map(|line| serde_json::from_str::<Artifact>(line).ok());
     let program = |artifact: Artifact| {
-        let executable = artifact.executable.filter(|_| artifact.profile.test)?;
+        // The gate also builds benchmarks, which cargo marks like tests.
+        let is_test = artifact.profile.test && artifact.target.kind() != "bench";
+        let executable = artifact.executable.filter(|_| is_test)?;
         let folder = artifact.manifest_path.parent()?;
-        let kind = artifact.target.kind.first()?;
+        let kind = artifact.target.kind();
         Some(Program::new(
             folder,
             kind,
@@ -160,6 +222,7 @@ impl Program {
         command
             .current_dir(&self.folder)
             .envs(crate::variables::made_absolute())
+            .envs(program::path().map(|path| ("MVM_TEST_PROGRAM", path)))
             .env("CARGO_MANIFEST_DIR", &self.folder);
         command
     }
@@ -197,14 +260,19 @@ impl Test {
             package, selection, ..
         } = &*self.program;
         let name = &self.name;
-        format!("cargo test -p {package} {selection} -- --exact {name} --nocapture")
+        format!("cargo xtask test -p {package} {selection} -- --exact {name} --nocapture")
     }
 }
 
 impl Display for Test {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Program { package, name, .. } = &*self.program;
-        write!(formatter, "{package}::{name} {}", self.name)
+        write!(formatter, "{} {}", self.program, self.name)
+    }
+}
+
+impl Display for Program {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}::{}", self.package, self.name)
     }
 }
 
@@ -232,9 +300,9 @@ mod tests {
         assert_eq!(
             commands.collect::<Vec<_>>(),
             [
-                "cargo test -p mvm-lab-core --lib -- --exact a::b --nocapture",
-                "cargo test -p mvm-ci --test machines -- --exact a::b --nocapture",
-                "cargo test -p xtask --bin xtask -- --exact a::b --nocapture",
+                "cargo xtask test -p mvm-lab-core --lib -- --exact a::b --nocapture",
+                "cargo xtask test -p mvm-ci --test machines -- --exact a::b --nocapture",
+                "cargo xtask test -p xtask --bin xtask -- --exact a::b --nocapture",
             ]
         );
     }

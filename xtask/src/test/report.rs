@@ -176,6 +176,7 @@ mod tests {
             verdict,
             reason: reason.to_owned(),
             took: Duration::from_millis(milliseconds),
+            cpu_seconds: 0.0,
             second_tries: Vec::new(),
             output: "one\ntwo".to_owned(),
             log: "/t/log".into(),
@@ -215,7 +216,7 @@ mod tests {
             one
             two
             all of its output: /t/log
-            to run it alone: cargo test -p mvm-lab --test warm -- --exact slow --nocapture
+            to run it alone: cargo xtask test -p mvm-lab --test warm -- --exact slow --nocapture
 
             6 tests: 2 passed, 1 failed, 1 skipped, 2 not started
         "]]

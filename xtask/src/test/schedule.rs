@@ -65,8 +65,8 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Tests that leave a processor idle come first, while there is other work for it: those that must be alone beside the lints,
-    /// and clusters beside light tests. Then comes the longest test: begun last, it would keep us waiting when all others are
+    /// Tests that leave a processor idle come first, while there is other work for it: those that must be alone,
+    /// and then clusters beside light tests. Then comes the longest test: begun last, it would keep us waiting when all others are
     /// done. One whose time is not known may be the longest, above all if it boots machines.
     pub(super) fn new(tests: Vec<Test>, times: &Times, processors: usize) -> Self {
         let tests = tests.into_iter();

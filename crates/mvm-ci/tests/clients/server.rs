@@ -35,7 +35,7 @@ pub(crate) fn wait_for<T: Debug>(
     }
 }
 
-/// The folder into which `cargo xtask test` unpacks the servers that the host lacks.
+/// The folder into which `cargo xtask ci` unpacks the servers that the host lacks.
 pub(crate) fn unpacked() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("servers")
 }

@@ -11,6 +11,7 @@ use std::{
 
 use mvm_queue_check::{Ask, At, History, NodeId, Target, Told, http};
 use mvm_selftest::exchange::{Call, exchange};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::net::TcpStream;
 
@@ -152,7 +153,7 @@ impl Cluster {
 
     /// Stops a node with SIGTERM.
     pub(crate) fn stop(&mut self, node: NodeId) {
-        self.signal(node, "-TERM");
+        self.signal(node, Signal::TERM);
         let status = self.processes[place(node)].take().unwrap().wait().unwrap();
         assert!(status.success(), "{status}\n{}", self.logs());
     }
@@ -172,19 +173,16 @@ impl Cluster {
 
     /// Freezes a node: its connections stay open and nobody answers.
     pub(crate) fn pause(&self, node: NodeId) {
-        self.signal(node, "-STOP");
+        self.signal(node, Signal::STOP);
     }
 
     pub(crate) fn resume(&self, node: NodeId) {
-        self.signal(node, "-CONT");
+        self.signal(node, Signal::CONT);
     }
 
-    fn signal(&self, node: NodeId, signal: &str) {
+    fn signal(&self, node: NodeId, signal: Signal) {
         let process = self.processes[place(node)].as_ref().unwrap();
-        let sent = Command::new("kill")
-            .args([signal, &process.id().to_string()])
-            .status();
-        assert!(sent.unwrap().success());
+        kill_process(Pid::from_child(process), signal).unwrap();
     }
 
     pub(crate) async fn ready(&self, node: NodeId) {

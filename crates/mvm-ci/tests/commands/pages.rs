@@ -49,7 +49,7 @@ fn output(command: &mut Command) -> Result<String, String> {
 #[test]
 fn every_command_of_the_pages_is_understood() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let docs = ["docs", "docs/analyses", "docs/guides"];
+    let docs = ["docs/", "docs/analyses", "docs/guides"];
     let docs = docs.map(|name| fs::read_dir(root.join(name)).unwrap());
     let docs = docs
         .into_iter()

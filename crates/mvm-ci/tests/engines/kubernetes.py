@@ -20,7 +20,7 @@ def outside():
     prefix = TEMPORARY / "kubernetes"
     if not (prefix / "bin/kube-apiserver").exists():
         run(f"micromamba create -y -c conda-forge kubernetes-server={VERSION} kubernetes-client={VERSION} -p", prefix)
-    # `cargo xtask test` has unpacked etcd, unless the host has it.
+    # `cargo xtask ci` has unpacked etcd, unless the host has it.
     prepend("PATH", prefix / "bin", TEMPORARY / "servers/usr/bin")
     isolated()
 

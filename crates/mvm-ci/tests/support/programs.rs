@@ -1,4 +1,4 @@
-//! Programs that the host has, or that `cargo xtask test` has unpacked.
+//! Programs that the host has, or that `cargo xtask ci` has unpacked.
 
 use std::{
     env,

@@ -48,7 +48,8 @@ pub(super) async fn full(
             talk::say(format_args!("xtask: this run cannot be resumed: {error:#}"));
             None
         }
-        Ok(tree) => Some(tree),
+        // Recorded programs may be of other sources, so their passes must not be remembered.
+        Ok(tree) => (!no_build).then_some(tree),
     };
     let changed = match &options.analyses_since {
         Some(commit) => tree::changed(&root(), commit)?,

@@ -7,7 +7,8 @@ use super::scenarios::{Build, FOLDERS};
 use crate::cli::Suite;
 
 /// A part whose name contains one of these runs before a release, as the analyses do.
-const RELEASE: [&str; 9] = [
+const RELEASE: [&str; 10] = [
+    "semver",
     "scenarios/docker",
     "scenarios/install-",
     "::arm64::",
@@ -66,10 +67,10 @@ mod tests {
 
     #[test]
     fn the_default_leaves_out_the_gate_and_the_release_suite() {
-        let release = "nats galera patroni tsoracle ursula hiqlite-workload docker install-bookworm install-trixie";
+        let release = "semver nats galera patroni tsoracle ursula hiqlite-workload docker install-bookworm install-trixie";
         assert_eq!(selected(&[Suite::Release], &[]), release);
         let default = selected(&[], &[]);
-        assert!(default.starts_with("slow semver elections "));
+        assert!(default.starts_with("slow elections "));
         for name in release.split(' ').chain(["ordinary"]) {
             assert!(!default.contains(name), "{name}");
         }

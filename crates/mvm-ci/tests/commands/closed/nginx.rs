@@ -21,7 +21,7 @@ const PAGES: [(&str, &str); 9] = [
 /// The blocks of all pages in this language.
 fn examples(language: &str) -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let docs = ["docs", "docs/guides"].map(|name| fs::read_dir(root.join(name)).unwrap());
+    let docs = ["docs/", "docs/guides"].map(|name| fs::read_dir(root.join(name)).unwrap());
     let docs = docs.into_iter().flatten();
     let pages = docs.filter_map(|entry| fs::read_to_string(entry.unwrap().path()).ok());
     let of_page = |page: String| {

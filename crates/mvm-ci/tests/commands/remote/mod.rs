@@ -9,7 +9,8 @@ mod jobs;
 mod management;
 #[cfg(not(feature = "p2p"))]
 mod not_built;
-#[cfg(feature = "p2p")]
+// Always compiled, so that the gate lints it.
+#[cfg_attr(not(feature = "p2p"), allow(dead_code))]
 mod p2p;
 mod reload;
 mod requests;

@@ -24,7 +24,7 @@ fn check_failure(team: &Team, code: i32, text: &str) {
     assert!(found.0 == code && found.2.contains(text), "{found:?}");
 }
 
-#[test]
+#[cfg_attr(feature = "p2p", test)]
 fn every_command_takes_a_ticket() {
     let team = start(3, "slots = 1\n");
     assert_eq!(nodes_of(&team).len(), 3);
@@ -52,7 +52,7 @@ fn every_command_takes_a_ticket() {
     assert_eq!(team.succeed(&["cluster", "ticket"]), team.server);
 }
 
-#[test]
+#[cfg_attr(feature = "p2p", test)]
 fn a_job_survives_its_node_and_the_ticket_survives_a_restart() {
     let mut team = start(3, "");
     let _worker = team.worker("garage", &[]);
@@ -61,7 +61,7 @@ fn a_job_survives_its_node_and_the_ticket_survives_a_restart() {
     team.wait_until_healthy();
 }
 
-#[test]
+#[cfg_attr(feature = "p2p", test)]
 fn a_peer_needs_a_token_and_has_the_limits_of_another_host() {
     let team = start(1, "rate_limit_per_s = 1\n");
     let (code, _, error) = team.run_as("", &["job", "list"]);
@@ -89,7 +89,7 @@ fn a_peer_needs_a_token_and_has_the_limits_of_another_host() {
     open.node(0).check_exit(2, "tokens");
 }
 
-#[test]
+#[cfg_attr(feature = "p2p", test)]
 fn a_ticket_from_an_email_works_and_a_wrong_one_is_explained() {
     let (mut team, other) = (start(1, ""), start(1, ""));
     let (ticket, own) = (team.server.clone(), nodes_of(&team).remove(0));
@@ -123,7 +123,7 @@ fn a_ticket_from_an_email_works_and_a_wrong_one_is_explained() {
     check_failure(&team, 4, "the ticket belongs to another cluster");
 }
 
-#[test]
+#[cfg_attr(feature = "p2p", test)]
 fn a_relay_that_is_down_is_named_and_a_direct_path_does_without_it() {
     let relay = format!("http://127.0.0.1:{}", free_ports(1)[0]);
     let team = start(1, &format!("p2p_relay = '{relay}'"));
@@ -140,7 +140,7 @@ fn a_relay_that_is_down_is_named_and_a_direct_path_does_without_it() {
     team.submit("true", &["--wait"]);
 }
 
-#[test]
+#[cfg_attr(feature = "p2p", test)]
 fn a_worker_fetches_inputs() {
     super::inputs::check_waiting(P2P, |team| team.succeed(&["cluster", "ticket"]));
 }
