@@ -2,6 +2,7 @@
 //! `tests/api`, so that no item is lost and each new one shows in a review.
 
 mod aliases;
+mod document;
 mod items;
 mod link;
 pub(crate) mod semver;
@@ -12,13 +13,11 @@ mod tests;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
-use crate::build::Build;
-use crate::cargo::{cargo, root, target};
+use crate::cargo::root;
 use crate::cli::ApiOptions;
 use crate::runner::Runner;
 use crate::workspace::{self, Package};
@@ -32,7 +31,7 @@ const CLI_FACADE: &str = "mvm_ci_library";
 pub(crate) async fn api(runner: &mut Runner, options: ApiOptions) -> anyhow::Result<()> {
     need_pinned_rustdoc()?;
     lint::need_components()?;
-    compare(&document_built(runner).await?, options)
+    compare(&document::built(runner).await?, options)
 }
 
 /// Checks the lists for the gate, if one of these packages is released.
@@ -45,7 +44,10 @@ pub(crate) async fn check_built(runner: &mut Runner, packages: &[Package]) -> an
     if !workspace::names(packages).any(|name| released.contains(&name.replace('-', "_"))) {
         return Ok(());
     }
-    compare(&document_built(runner).await?, ApiOptions { update: false })
+    compare(
+        &document::built(runner).await?,
+        ApiOptions { update: false },
+    )
 }
 
 fn compare(docs: &Value, options: ApiOptions) -> anyhow::Result<()> {
@@ -83,41 +85,6 @@ fn need_pinned_rustdoc() -> anyhow::Result<()> {
         env!("CARGO_PKG_RUST_VERSION")
     );
     Ok(())
-}
-
-/// Returns the linked JSON of our libraries, from the gate's build.
-async fn document_built(runner: &mut Runner) -> anyhow::Result<Value> {
-    let mut built = Build::Linted.cargo("test", []);
-    built.args(["--workspace", "--doc"]);
-    // Only this crate has other public items with a feature that the build lacks. With the
-    // examples, its dependencies have the features with which clippy has checked them.
-    let mut p2p = cargo(["doc", "-p", "mvm-p2p", "--features", "iroh"]);
-    p2p.args(["--lib", "--examples", "--no-deps", "--quiet"]);
-    document(runner, &root(), [built, p2p]).await
-}
-
-/// Runs cargo commands that call rustdoc, and links the JSON of the libraries at `tree`.
-async fn document(
-    runner: &mut Runner,
-    tree: &Path,
-    commands: impl IntoIterator<Item = Command>,
-) -> anyhow::Result<Value> {
-    for mut command in commands {
-        command
-            .current_dir(tree)
-            .env("CARGO_TARGET_DIR", target())
-            .env("XTASK_JSON_DIRECTORY", target().join("doc"))
-            .env("RUSTDOC", root().join(RUSTDOC));
-        runner.run("api", command).await?;
-    }
-    let read = |name: &String| {
-        let path = target().join(format!("doc/{name}.json"));
-        let json = fs::read(&path).with_context(|| format!("could not read {path:?}"))?;
-        Ok(serde_json::from_slice(&json)?)
-    };
-    let all = libraries(tree, &["crates", "facades", "internal"]);
-    let crates = all.iter().map(read).collect::<anyhow::Result<_>>()?;
-    Ok(link::link(crates, &released(tree)))
 }
 
 fn released(tree: &Path) -> Vec<String> {

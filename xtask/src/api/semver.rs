@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 
 use super::{document, items, need_pinned_rustdoc, read_lists};
-use crate::cargo::{cargo, in_root, install, root, target};
+use crate::cargo::{in_root, install, root, target};
 use crate::runner::Runner;
 use crate::talk;
 
@@ -23,11 +23,7 @@ pub(crate) async fn semver(runner: &mut Runner) -> anyhow::Result<()> {
     check.args(["semver-checks", "--release-type", "minor"]);
     let committed = read_lists()?;
     for (side, tree) in [("baseline", tree), ("current", root())] {
-        let mut command = cargo(["doc", "--workspace", "--lib", "--no-deps", "--quiet"]);
-        command.args(["--features", "mvm-ci/p2p,mvm-stepper/preload"]);
-        // Nothing is run, so any file can stand in for the guest agent.
-        command.env("MVM_AGENT_BINARY", root().join("LICENSE-MIT"));
-        let docs = document(runner, &tree, [command]).await?;
+        let docs = document::sources(runner, &tree).await?;
         let lost = items::missing(&items::list(&docs, &committed), &committed);
         ensure!(
             lost.is_empty(),
