@@ -167,7 +167,7 @@ mod tests {
         for file in ["docs/arm64.md", "tests/released/rust/support/mod.rs"] {
             let found = affected_by(file);
             assert!(
-                found.contains("mvm-ci") && !found.contains("mvm-topology"),
+                found.contains("mvm-ci") && !found.contains("mvm-store-core"),
                 "{file}: {found:?}"
             );
         }
