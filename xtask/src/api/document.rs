@@ -27,7 +27,9 @@ pub(super) async fn built(runner: &mut Runner) -> anyhow::Result<Value> {
         .args(["--workspace", "--doc"])
         .env("RUSTDOC", root().join(RECORD))
         .env("XTASK_JSON_DIRECTORY", &directory);
-    runner.run("api", record).await?;
+    runner
+        .run("api: find the changed libraries", record)
+        .await?;
     let mut run = in_root("sh");
     run.args(["-c", RUN_ALL]).arg(pending);
     runner.run("api", run).await?;
