@@ -53,7 +53,10 @@ impl Budget {
     }
 
     fn check_count(&self, name: &str, count: usize) -> anyhow::Result<()> {
-        let allowed = self.of(name);
+        let allowed = *self
+            .0
+            .get(name)
+            .with_context(|| format!("{FILE} has no line for the {name}"))?;
         ensure!(
             count as f64 == allowed,
             "there are {count} {name}, but the budget is {allowed}; if that is intended, change {FILE}"

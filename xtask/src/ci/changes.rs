@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use crate::cargo::{in_root, root};
 use crate::runner::output;
@@ -34,6 +34,17 @@ const RUNS_PROGRAM: (&str, &str) = ("mvm-yardstick", "mvm-ci");
 
 /// Keeps the packages affected by the working tree's changes since it branched from `base`.
 pub(super) fn affected_since(all: Vec<Package>, base: &str) -> anyhow::Result<Vec<Package>> {
+    let mut verify = in_root("git");
+    verify.args([
+        "rev-parse",
+        "--verify",
+        "--end-of-options",
+        &format!("{base}^{{commit}}"),
+    ]);
+    ensure!(
+        output(verify).is_ok(),
+        "git finds no commit `{base}` in this checkout"
+    );
     let diff = [
         "--name-only",
         "--no-renames",
@@ -172,6 +183,14 @@ mod tests {
             );
         }
         assert_eq!(Vec::from_iter(affected_by("xtask/src/soak.rs")), ["xtask"]);
+    }
+
+    #[test]
+    fn the_base_must_be_a_commit() {
+        for base in ["", "--stat", "README.md"] {
+            let error = affected_since(Vec::new(), base).unwrap_err();
+            assert!(error.to_string().contains("no commit"), "{error}");
+        }
     }
 
     #[test]

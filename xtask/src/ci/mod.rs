@@ -54,6 +54,7 @@ async fn whole(runner: &mut Runner, packages: &[Package]) -> anyhow::Result<Stri
     costs.measure_unit(runner).await?;
     budget::report(&costs)?;
     smoke.and(others)?;
+    // Again, because each later phase could have built it too.
     budget::check_count("builds of the agent", costs.agent_builds())?;
     Ok("all tests passed".to_owned())
 }
@@ -102,6 +103,7 @@ async fn check(
         program::build(runner, Build::Linted).await?;
     }
     costs.end_phase("build and lints");
+    budget::check_count("builds of the agent", costs.agent_builds())?;
 
     lint::optional_code(runner, packages).await?;
     costs.end_phase("lints of optional code");
