@@ -44,7 +44,7 @@ async fn steps(run: &Run) -> Outcome {
     )
     .await?;
     run.step("a job submitted on node1 is listed on all", async {
-        cluster.accept("node1", "https://example.org/first").await?;
+        submit(cluster, "node1", "https://example.org/first").await?;
         cluster.check_job_lists(&cluster.names()).await
     })
     .await?;
@@ -53,12 +53,12 @@ async fn steps(run: &Run) -> Outcome {
         async {
             try_join_all(cluster.names().into_iter().flat_map(|name| {
                 (0..JOBS_PER_NODE).map(move |number| async move {
-                    cluster
-                        .accept(
-                            name,
-                            &format!("https://example.org/at-once/{name}/{number}"),
-                        )
-                        .await
+                    submit(
+                        cluster,
+                        name,
+                        &format!("https://example.org/at-once/{name}/{number}"),
+                    )
+                    .await
                 })
             }))
             .await?;
@@ -104,6 +104,19 @@ async fn steps(run: &Run) -> Outcome {
         cluster.count_submissions(&SubmitOutcome::Unknown)
     ));
     Ok(())
+}
+
+/// Submits a job as a client should: a slow node may answer 503 or 504, and then gets the same
+/// request again. Any other error status of the first request is a failure.
+async fn submit(cluster: &Cluster<'_>, name: &str, url: &str) -> Outcome {
+    match cluster.submit(name, url).await? {
+        (SubmitOutcome::Accepted, _) => Ok(()),
+        _ => {
+            cluster
+                .submit_until_accepted(name, url, AGREE_TIMEOUT)
+                .await
+        }
+    }
 }
 
 /// Checks that a cluster restored from a checkpoint accepts a write without an election.
