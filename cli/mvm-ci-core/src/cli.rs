@@ -28,11 +28,12 @@ use std::{
 };
 
 use clap::{Args, Parser, Subcommand, ValueEnum, builder::ArgPredicate};
-use mvm_lab_core::{container::images::Source, verdict::EXIT_CODES};
+use mvm_lab_core::container::images::Source;
 use mvm_node_core::{
     auth::Scope,
     config::{AuthMode, Member},
 };
+use mvm_verdict::EXIT_CODES;
 use tracing_subscriber::EnvFilter;
 
 pub use mvm_topology::WorkloadKind;

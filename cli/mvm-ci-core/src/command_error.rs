@@ -206,7 +206,7 @@ impl From<ServeError> for CommandError {
 
 #[cfg(test)]
 mod tests {
-    use mvm_lab_core::verdict::Verdict;
+    use mvm_verdict::Verdict;
 
     use super::*;
 

@@ -1,4 +1,4 @@
-//! Exit codes and their help tables. Those of test runs are [`mvm_lab_core::verdict::EXIT_CODES`].
+//! Exit codes and their help tables. Those of test runs are [`mvm_verdict::EXIT_CODES`].
 
 use mvm_client::ClientError;
 use mvm_queue_core::JobState;
@@ -223,7 +223,7 @@ pub const fn of_state(state: JobState) -> u8 {
 
 #[cfg(test)]
 mod tests {
-    use mvm_lab_core::verdict::EXIT_CODES;
+    use mvm_verdict::EXIT_CODES;
 
     use super::*;
 

@@ -7,7 +7,8 @@ mod support;
 
 use std::{fs, io::Write, path::Path, process::Command};
 
-use mvm_lab_core::{lab::StartBy, verdict::Verdict};
+use mvm_lab_core::lab::StartBy;
+use mvm_verdict::Verdict;
 use support::check;
 
 #[test]

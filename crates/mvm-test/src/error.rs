@@ -2,7 +2,8 @@
 
 use std::{error::Error as StdError, fmt};
 
-use mvm_lab_core::{scenario::Failure, verdict::Verdict};
+use mvm_lab_core::scenario::Failure;
+use mvm_verdict::Verdict;
 
 /// The result of this crate's functions.
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
@@ -54,7 +55,8 @@ impl Error {
 
     /// This is no `From` implementation, which would be public.
     pub(crate) fn from_lab(error: impl Into<Failure>) -> Self {
-        let Failure { verdict, message } = error.into();
+        let failure: Failure = error.into();
+        let (verdict, message) = (failure.conclusion().verdict(), failure.message);
         if verdict == Verdict::Failed {
             Self::new(ErrorKind::Failed, message)
         } else {
@@ -84,7 +86,7 @@ pub(crate) fn to_failure(error: &(dyn StdError + 'static)) -> Failure {
     let mut failure = Failure::broken(Vec::from_iter(causes().map(ToString::to_string)).join(": "));
     let own = causes().find_map(|cause| cause.downcast_ref::<Error>());
     if own.is_some_and(|own| own.kind == ErrorKind::Unknown) {
-        failure.verdict = Verdict::Unknown;
+        failure.code = mvm_verdict::Code::TestError;
     }
     failure
 }

@@ -66,7 +66,9 @@ pub mod scenarios {
         Scenario {
             prepare: formed.map(|it| Preparation {
                 name: it.name,
-                run: |run| (mvm_selftest::formed().run)(run.as_ref()),
+                run: |run| {
+                    Box::pin(async { Ok((mvm_selftest::formed().run)(run.as_ref()).await?) })
+                },
             }),
             ..scenario.try_into().expect("it has no other preparation")
         }

@@ -46,7 +46,7 @@ impl<P: AsRef<Path>> IntoTopology for P {
 #[track_caller]
 pub fn test_cluster(topology: impl IntoTopology, steps: impl AsyncFnOnce(&Run) -> Outcome) {
     internal::test_cluster(TopologyAdapter(topology), async |run| {
-        steps(&run.into()).await
+        Ok(steps(&run.into()).await?)
     });
 }
 

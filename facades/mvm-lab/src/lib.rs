@@ -9,6 +9,7 @@ mod cluster_test;
 pub mod control;
 pub mod environment;
 pub mod event;
+mod failure;
 pub mod lab;
 pub mod node;
 pub mod report;
@@ -18,9 +19,7 @@ pub mod script;
 pub mod topology;
 
 pub use cluster_test::{IntoTopology, test_cluster};
-pub use mvm_lab_core::{
-    AgentError, ExitStatus, Forward, MemoryError, Output, PowerLoss, choose, ensure,
-};
+pub use mvm_lab_core::{AgentError, ExitStatus, Forward, MemoryError, Output, PowerLoss, choose};
 
 /// Checkpoints of all machines of a lab.
 pub mod checkpoint {
@@ -87,7 +86,7 @@ pub mod storage {
 
 /// Verdicts and their exit codes.
 pub mod verdict {
-    pub use mvm_lab_core::verdict::{EXIT_CODES, Verdict};
+    pub use mvm_verdict::{EXIT_CODES, Verdict};
 }
 
 /// Polling with a time limit.

@@ -13,7 +13,18 @@ use crate::{
     seed::Seed,
 };
 
-pub use mvm_lab_core::runner::{KeepRunning as Stay, OWN_FOLDER, Report, RunError};
+pub use mvm_lab_core::runner::{KeepRunning as Stay, OWN_FOLDER, RunError};
+
+/// The result of a run.
+#[derive(Debug)]
+pub struct Report {
+    /// The verdict.
+    pub verdict: crate::verdict::Verdict,
+    /// The reason, unless the run passed.
+    pub message: Option<String>,
+    /// The run folder.
+    pub folder: PathBuf,
+}
 
 /// How to run a scenario.
 pub struct RunOptions {
@@ -92,7 +103,12 @@ pub async fn run(scenario: &Scenario, options: RunOptions) -> Result<Report, Run
         preparation.as_ref(),
         options.into(),
         None,
-        async |run| (scenario.run)(&run.into()).await,
+        async |run| Ok((scenario.run)(&run.into()).await?),
     )
     .await
+    .map(|report| Report {
+        verdict: report.verdict(),
+        message: report.conclusion.message(),
+        folder: report.folder,
+    })
 }

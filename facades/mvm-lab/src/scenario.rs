@@ -1,6 +1,6 @@
 //! A scenario: a topology and the steps that run on it.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, pin::Pin, sync::Arc};
 
 use mvm_lab_core::scenario as internal;
 
@@ -13,7 +13,10 @@ use crate::{
     topology::Topology,
 };
 
-pub use mvm_lab_core::scenario::{Failure, Outcome, ScenarioFuture};
+pub use crate::failure::{Failure, Outcome};
+
+/// A future that a scenario's function returns.
+pub type ScenarioFuture<'a> = Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>;
 
 /// Something to try on machines.
 pub struct Scenario {
@@ -106,7 +109,7 @@ impl Run {
 
     /// Does one step: reports its beginning, its end and its duration.
     pub async fn step<T>(&self, name: &str, work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
-        self.inner.step(name, work).await
+        Ok(self.inner.step(name, async { Ok(work.await?) }).await?)
     }
 
     /// Puts a line, such as a measurement, into the reports.
@@ -136,7 +139,7 @@ impl From<&Preparation> for internal::Preparation {
     fn from(&Preparation { name, run: steps }: &Preparation) -> Self {
         Self {
             name,
-            run: Box::new(move |run| Box::pin(async move { steps(&run.into()).await })),
+            run: Box::new(move |run| Box::pin(async move { Ok(steps(&run.into()).await?) })),
         }
     }
 }
@@ -154,7 +157,10 @@ impl TryFrom<internal::Scenario> for Scenario {
             about: scenario.about,
             topology: scenario.topology.into(),
             prepare: None,
-            run: Box::new(move |run| (scenario.run)(&run.inner)),
+            run: Box::new(move |run| {
+                let steps = (scenario.run)(&run.inner);
+                Box::pin(async { steps.await.map_err(|error| (&run.inner, error).into()) })
+            }),
         })
     }
 }

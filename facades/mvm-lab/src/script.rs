@@ -16,8 +16,12 @@ use crate::{
     topology::{FileError, Topology},
 };
 
-pub use mvm_script::{PythonError, ScriptError, WorkloadFuture, topology_file};
+pub use mvm_script::{PythonError, ScriptError, topology_file};
 pub use mvm_topology::{SCRIPT_FILE, TOPOLOGY_FILE};
+
+/// The result of a workload, as a script gets it.
+pub type WorkloadFuture<'a> =
+    std::pin::Pin<Box<dyn Future<Output = crate::scenario::Outcome<Value>> + Send + 'a>>;
 
 /// What a script's `workload.run()` does. It is not known here how.
 pub trait Workload: Send + Sync {
@@ -129,11 +133,15 @@ pub fn read(path: &Path) -> Result<(String, Topology, PathBuf), FileError> {
 struct WorkloadAdapter(Arc<dyn Workload>);
 
 impl internal::Workload for WorkloadAdapter {
-    fn run<'a>(&'a self, run: &'a InternalRun, arguments: Value) -> WorkloadFuture<'a> {
-        Box::pin(async move { self.0.run(&run.into(), arguments).await })
+    fn run<'a>(&'a self, run: &'a InternalRun, arguments: Value) -> internal::WorkloadFuture<'a> {
+        Box::pin(async move { Ok(self.0.run(&run.into(), arguments).await?) })
     }
 
-    fn run_for_script<'a>(&'a self, run: &'a InternalRun, arguments: Value) -> WorkloadFuture<'a> {
-        Box::pin(async move { self.0.run_for_script(&run.into(), arguments).await })
+    fn run_for_script<'a>(
+        &'a self,
+        run: &'a InternalRun,
+        arguments: Value,
+    ) -> internal::WorkloadFuture<'a> {
+        Box::pin(async move { Ok(self.0.run_for_script(&run.into(), arguments).await?) })
     }
 }

@@ -282,5 +282,6 @@ pub async fn run(run: &Run, plan: &Plan) -> Outcome<Json> {
     // The caller may have prepared the machines in ways that no checkpoint's key knows of.
     let spec = plan.spec(true).map_err(|error| Failure::trouble(&error))?;
     let spec = spec.map_err(|error| Failure::trouble(&error))?;
-    mvm_workload_core::run(run.as_ref(), &spec).await
+    let ended = mvm_workload_core::run(run.as_ref(), &spec).await;
+    ended.map_err(|error| (run.as_ref(), error).into())
 }

@@ -37,10 +37,12 @@ impl Scripted {
 
 impl Workload for Scripted {
     fn run<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
-        self.0.run(on.as_ref(), arguments)
+        let run = self.0.run(on.as_ref(), arguments);
+        Box::pin(async { run.await.map_err(|error| (on.as_ref(), error).into()) })
     }
 
     fn run_for_script<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
-        self.0.run_for_script(on.as_ref(), arguments)
+        let run = self.0.run_for_script(on.as_ref(), arguments);
+        Box::pin(async { run.await.map_err(|error| (on.as_ref(), error).into()) })
     }
 }

@@ -17,6 +17,7 @@ use std::{
 
 use futures_util::FutureExt;
 use mvm_topology::IntoTopology;
+use mvm_verdict::Verdict;
 use parking_lot::Mutex;
 use tokio::runtime::{self, Handle, Runtime};
 
@@ -28,7 +29,6 @@ use crate::{
     runner::{Report, RunOptions, run_steps, with_seed},
     scenario::{Failure, Outcome, Run},
     seed::Seed,
-    verdict::Verdict,
 };
 
 /// The variable that sets the parent of run folders, as for `mvm-ci test`.
@@ -163,14 +163,13 @@ fn panic_text(payload: &(dyn Any + Send)) -> String {
 
 /// Converts a run that did not pass into an error with the same summary as `mvm-ci test` prints.
 fn check_verdict(report: &Report, rerun_command: &[String]) -> Result<(), Box<dyn Error>> {
-    if report.verdict == Verdict::Passed {
+    if report.verdict() == Verdict::Passed {
         return Ok(());
     }
     let folder = report.folder.to_string_lossy().into_owned();
     let message = format!(
-        "{}: {}\nrun it again: {}\nrun folder: {}",
-        report.verdict.word(),
-        report.message.as_deref().unwrap_or_default(),
+        "{}\nrun it again: {}\nrun folder: {}",
+        report.conclusion,
         shell_line(rerun_command),
         shell_line(&[folder])
     );

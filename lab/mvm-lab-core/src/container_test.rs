@@ -11,12 +11,12 @@ use std::{
 use futures_util::future::{join_all, try_join_all};
 use mvm_text::{listed, quoted};
 use mvm_topology::Topology;
+use mvm_verdict::Verdict;
 
 use crate::{
     event::Event,
     machine::{DependencyWait, Machine, MachineError, Readiness},
     scenario::{Failure, Outcome, Run, Scenario, Steps},
-    verdict::Verdict,
 };
 
 /// The directory of the test templates in a machine.
@@ -92,11 +92,10 @@ async fn steps(run: &Run, commands: Option<Arc<Steps>>) -> Outcome {
         run.remark(symptom);
     }
     if run.machines().any(|machine| machine.had_mapping_conflict()) {
-        return Err(Failure {
-            verdict: Verdict::Unknown,
-            message: "the services became ready, but a shared volume may have lost their writes"
-                .to_owned(),
-        });
+        return Err(Failure::of_released(
+            Verdict::Unknown,
+            "the services became ready, but a shared volume may have lost their writes".to_owned(),
+        ));
     }
     Ok(())
 }
@@ -117,12 +116,12 @@ async fn restart_all(run: &Run, first: &ReadinessByMachine) -> Outcome {
                     !own.config.runs_once && !own.config.shared_mounts.is_empty()
                 })
         });
-        if failure.verdict == Verdict::Failed
+        if failure.conclusion().verdict() == Verdict::Failed
             && !writers.is_empty()
             && let Ok(Some(target)) =
                 mvm_clock::timeout(AGENT_TIMEOUT, machine.diverged_copy()).await
         {
-            failure.verdict = Verdict::Unknown;
+            failure.code = mvm_verdict::Code::TestError;
             failure.message += &format!(
                 "\n  a possible cause: {0} ran again without seeing the changes of {1} to its copy \
                  of {2}; to rule that out, give {0} x-mvm-ci: {{once: true}}",
@@ -156,13 +155,13 @@ async fn unless_short_of_memory<T>(
     start: impl Future<Output = Outcome<T>>,
 ) -> Outcome<T> {
     let mut failure = match start.await {
-        Err(failure) if failure.verdict == Verdict::Failed => failure,
+        Err(failure) if failure.conclusion().verdict() == Verdict::Failed => failure,
         outcome => return outcome,
     };
     for machine in Vec::from_iter(run.machines()) {
         let denied = mvm_clock::timeout(AGENT_TIMEOUT, machine.has_denied_memory()).await;
         if matches!(denied, Ok(Ok(true))) {
-            failure.verdict = Verdict::Unknown;
+            failure.code = mvm_verdict::Code::TestError;
             failure.message += &format!(
                 "\n  a possible cause: {} {}",
                 machine.name(),
@@ -213,12 +212,9 @@ async fn wait_for_all(run: &Run, earlier: &ReadinessByMachine) -> Outcome<Readin
     if has_subject {
         Ok(reached)
     } else {
-        Err(Failure {
-            verdict: Verdict::Unknown,
-            message: "every service has exited with 0, so no server was tested; a server must stay in the foreground, and a service that is \
+        Err(Failure::of_released(Verdict::Unknown,  "every service has exited with 0, so no server was tested; a server must stay in the foreground, and a service that is \
                       meant to exit needs x-mvm-ci: {one_shot: true}"
-                .to_owned(),
-        })
+                .to_owned()))
     }
 }
 
@@ -262,7 +258,7 @@ fn with_hints(
     error: MachineError,
 ) -> Failure {
     let mut failure = Failure::from(error);
-    if earlier.is_none() || failure.verdict != Verdict::Failed {
+    if earlier.is_none() || failure.conclusion().verdict() != Verdict::Failed {
         return failure;
     }
     let (name, had_completed) = (machine.name(), earlier == Some(Readiness::Completed));

@@ -17,13 +17,14 @@ use std::{
 use mvm_clock::Instant;
 use mvm_fault_core::{Fault, FaultId};
 use mvm_property::Properties;
+use mvm_verdict::{Conclusion, Evidence, Verdict};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     activity::{Activity, ActivityFeed},
+    evidence_log::EvidenceLog,
     properties::PropertyLog,
-    verdict::Verdict,
 };
 
 /// The version of the event format. It increases when an older reader would misinterpret the lines.
@@ -277,6 +278,26 @@ pub struct TimedEvent {
     pub details: EventDetails,
 }
 
+impl TimedEvent {
+    /// Returns the last event of a run or a hunt.
+    pub fn run_ended(conclusion: &Conclusion, properties: &Properties, duration_ms: u64) -> Self {
+        TimedEvent {
+            at_ms: duration_ms as f64,
+            event: Event::RunEnded {
+                verdict: conclusion.verdict(),
+                message: conclusion.message(),
+                duration_ms,
+            },
+            details: EventDetails {
+                remarks: conclusion.remarks(),
+                conclusion: conclusion.clone(),
+                properties: properties.clone(),
+                ..EventDetails::default()
+            },
+        }
+    }
+}
+
 /// A fault, and the id that [`Lab::revert`](crate::lab::Lab::revert) takes.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct InjectedFault {
@@ -327,6 +348,9 @@ pub struct EventDetails {
     /// The remarks on the verdict, in the run's last event.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
+    /// The evidence for the verdict, in the run's last event.
+    #[serde(rename = "evidence", skip_serializing_if = "Conclusion::is_empty")]
+    pub conclusion: Conclusion,
     /// The properties, in the run's last event.
     #[serde(skip_serializing_if = "Properties::is_empty")]
     pub properties: Properties,
@@ -367,8 +391,7 @@ pub struct Recorder {
     last_fault: Arc<AtomicU64>,
     activity: Arc<ActivityFeed>,
     properties: PropertyLog,
-    /// The remarks for the last event.
-    pub(crate) remarks: Arc<Mutex<Vec<String>>>,
+    pub(crate) evidence: Arc<Mutex<EvidenceLog>>,
 }
 
 struct EventSinks {
@@ -408,9 +431,21 @@ impl Recorder {
             logs_consoles: Arc::default(),
             last_fault: Arc::default(),
             activity: Arc::default(),
-            remarks: Arc::default(),
+            evidence: Arc::default(),
             sinks,
         })
+    }
+
+    /// Adds evidence for the verdict. Without a time, it gets the present one.
+    pub fn report(&self, evidence: Evidence) {
+        let now_ms = milliseconds(self.elapsed());
+        self.evidence.lock().report(evidence, now_ms);
+    }
+
+    /// Adds the error with which steps have ended. No rule can turn it into a pass.
+    pub fn end_with(&self, failure: Evidence) {
+        let now_ms = milliseconds(self.elapsed());
+        self.evidence.lock().end_with(failure, now_ms);
     }
 
     /// Returns the instant the run's clock counts from.

@@ -1,58 +1,31 @@
-//! The failure of a step, and the verdict for each of the lab's errors.
+//! The failure of a step, and the evidence for each of the lab's errors.
 
-use std::error::Error;
+use mvm_verdict::{Code, Evidence};
 
 use crate::{
     checkpoint::CheckpointError, lab::LabError, machine::MachineError, network::NetworkError,
-    verdict::Verdict, wait::WaitError,
+    wait::WaitError,
 };
 
-/// The failure of a step.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-pub struct Failure {
-    /// [`Verdict::Failed`] if the system under test is to blame, [`Verdict::Unknown`] if the lab
-    /// is.
-    pub verdict: Verdict,
-    /// The failed operation and the last observation.
-    pub message: String,
-}
+/// The evidence that ends a step.
+pub type Failure = Evidence;
 
-impl Failure {
-    /// Creates a failure for a violation by the system under test.
-    pub fn broken(message: impl Into<String>) -> Failure {
-        Failure {
-            verdict: Verdict::Failed,
-            message: message.into(),
-        }
-    }
-
-    /// Creates a failure for an error of the lab, with the verdict [`Verdict::Unknown`].
-    pub fn trouble(error: &dyn Error) -> Failure {
-        Failure {
-            verdict: Verdict::Unknown,
-            message: error.to_string(),
-        }
-    }
-}
+/// The result of a step or a scenario.
+pub type Outcome<T = ()> = Result<T, Failure>;
 
 impl From<MachineError> for Failure {
     fn from(error: MachineError) -> Failure {
-        let verdict = if error.is_assertion() {
-            Verdict::Failed
+        if error.is_assertion() {
+            Failure::broken(error.to_string())
         } else {
-            Verdict::Unknown
-        };
-        Failure {
-            verdict,
-            message: error.to_string(),
+            Failure::trouble(&error)
         }
     }
 }
 
 impl From<WaitError> for Failure {
     fn from(error: WaitError) -> Failure {
-        Failure::broken(error.to_string())
+        Failure::new(Code::Timeout, error.to_string()).after_waiting(error.elapsed)
     }
 }
 
@@ -70,18 +43,10 @@ impl From<CheckpointError> for Failure {
 
 impl From<LabError> for Failure {
     fn from(error: LabError) -> Failure {
-        let unfit = matches!(error, LabError::Topology(_) | LabError::Memory(_));
-        let verdict = if unfit {
-            Verdict::Unfit
+        if matches!(error, LabError::Topology(_) | LabError::Memory(_)) {
+            Failure::new(Code::HostUnfit, error.to_string())
         } else {
-            Verdict::Unknown
-        };
-        Failure {
-            verdict,
-            message: error.to_string(),
+            Failure::trouble(&error)
         }
     }
 }
-
-/// The result of a step or a scenario.
-pub type Outcome<T = ()> = Result<T, Failure>;

@@ -121,10 +121,8 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::{
-        runner::{RunOptions, run_steps},
-        verdict::Verdict,
-    };
+    use crate::runner::{RunOptions, run_steps};
+    use mvm_verdict::Verdict;
 
     fn building(commands: &str) -> (TempDir, Topology) {
         let directory = tempfile::tempdir().unwrap();
@@ -159,7 +157,7 @@ mod tests {
             let options = RunOptions::new(runs.path().to_owned(), ["test"]);
             let run = run_steps("t", &topology, None, options, None, async |_| Ok(()));
             let report = run.await.unwrap();
-            assert_eq!(report.verdict, Verdict::Unfit);
+            assert_eq!(report.verdict(), Verdict::Unfit);
             assert!(report.message.unwrap().contains(expected));
             assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
         }

@@ -41,11 +41,11 @@ pub mod seed;
 pub mod simulation;
 pub mod starvation;
 pub mod storage;
-pub mod verdict;
 pub mod warm;
 
 mod checkpoint_format;
 mod cluster_test;
+mod evidence_log;
 mod failure;
 mod formation;
 mod host_build;

@@ -9,6 +9,7 @@ use std::{
 
 use mvm_clock::Instant;
 use mvm_property::{Assertion, LineBuffer, Message, Properties, Property, Rules, Status};
+use mvm_verdict::{Code, Evidence};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -37,8 +38,6 @@ struct State {
     unfinished: u64,
     is_only_printed: bool,
     is_deferred: bool,
-    /// Violations from this time on are only printed.
-    distrusted_from_ms: Option<u64>,
     quiet_listener: Option<Weak<QuietListener>>,
     has_ignored_quiet: bool,
 }
@@ -180,12 +179,6 @@ impl PropertyLog {
         self.change(|state| state.is_only_printed = true);
     }
 
-    /// Turns violations from `from_ms` on into warnings, because trouble of the lab may cause them.
-    pub fn distrust_from(&self, from_ms: u64) {
-        self.change(|state| state.distrusted_from_ms = Some(from_ms));
-        self.update(|_, _| Vec::new());
-    }
-
     /// Waits for a violation that must end the steps at once. Cancel safe.
     pub(crate) async fn ends_run(&self) {
         self.wait_for(|state| {
@@ -195,16 +188,23 @@ impl PropertyLog {
         .await;
     }
 
-    pub(crate) fn is_deferred(&self) -> bool {
-        self.0.state.lock().is_deferred
-    }
-
-    /// Returns the violation that fails the run, once. Later ones are only printed.
-    pub(crate) fn take_failure(&self) -> Option<Property> {
-        let mut state = self.0.state.lock();
-        let property = state.violated.clone().filter(|_| !state.is_only_printed)?;
-        state.is_only_printed = true;
-        Some(property)
+    /// Returns the first violation, and the loss of messages that may have been one.
+    pub(crate) fn evidence(&self) -> Vec<Evidence> {
+        let state = self.0.state.lock();
+        if state.is_only_printed {
+            return Vec::new();
+        }
+        let violated = state.violated.iter().map(|property| {
+            let evidence =
+                Evidence::new(Code::Property, property.to_string()).about(&property.name);
+            match &property.first_false {
+                Some(example) => evidence.on(&example.machine).at(example.at_ms),
+                None => evidence,
+            }
+        });
+        let unreadable = state.table.remark();
+        let unreadable = unreadable.map(|text| Evidence::new(Code::Unobserved, text).about("sdk"));
+        violated.chain(unreadable).collect()
     }
 
     /// Forgets the state of machines that a checkpoint replaces. Their results stay.
@@ -243,13 +243,8 @@ impl PropertyLog {
     /// Applies `edit`, which returns new violations, and prints those that no verdict will report.
     fn update(&self, edit: impl FnOnce(&mut Properties, u64) -> Vec<Property>) {
         let at_ms = u64::try_from(self.0.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let (prefix, printed) = self.change(|state| {
+        let printed = self.change(|state| {
             let mut new = edit(&mut state.table, at_ms);
-            if let Some(from_ms) = state.distrusted_from_ms {
-                let discarded = state.table.discard_violations(from_ms);
-                state.violated = state.table.first_violated().cloned();
-                return ("not counted, because the lab had trouble: ", discarded);
-            }
             if state.violated.is_none() {
                 state.violated = new.iter().find(|it| it.status == Status::Violated).cloned();
             }
@@ -257,10 +252,10 @@ impl PropertyLog {
             new.retain(|it| {
                 state.is_only_printed || it.status == Status::KnownFailure && !state.is_deferred
             });
-            ("", new)
+            new
         });
         for property in printed {
-            (self.0.warn)(format!("{prefix}{property}").replace('\n', "\n    "));
+            (self.0.warn)(property.to_string().replace('\n', "\n    "));
         }
     }
 

@@ -6,12 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_property::{PROPERTIES_FILE, Properties};
 use mvm_text::quoted;
+use mvm_verdict::Verdict;
 use serde::Serialize;
-use serde_json::{Map, Value};
-
-use crate::verdict::Verdict;
 
 /// The file in a run folder that maps image names to digests.
 pub const DIGESTS: &str = "images.json";
@@ -52,26 +49,12 @@ pub struct VerdictFile<'a> {
     pub command: &'a [String],
 }
 
-/// The keys that a workload writes to `verdict.json`.
-const CHECKERS_KEYS: [&str; 6] = [
-    "validity",
-    "reason",
-    "operations",
-    "explanation",
-    "findings",
-    "exits",
-];
-
 #[derive(Serialize)]
-struct VerdictWithFindings<'a> {
+struct WithKeys<'a, T> {
     #[serde(flatten)]
     verdict: &'a VerdictFile<'a>,
-    #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    remarks: &'a [String],
-    #[serde(skip_serializing_if = "Properties::is_empty")]
-    properties: &'a Properties,
     #[serde(flatten)]
-    checked: Map<String, Value>,
+    further: T,
 }
 
 impl RunFolder {
@@ -97,6 +80,10 @@ impl RunFolder {
             }
         }
         Ok(RunFolder { path })
+    }
+
+    pub(crate) fn open(path: PathBuf) -> RunFolder {
+        RunFolder { path }
     }
 
     /// Creates a subfolder for a fork.
@@ -162,33 +149,17 @@ impl RunFolder {
         self.path.join(format!("{machine}-{service}.log"))
     }
 
-    /// Writes `verdict.json`, preserving the checker's keys, and the command that repeats the run
-    /// to `again.txt`.
+    /// Writes `verdict.json`, and the command that repeats the run to `again.txt`.
     pub fn conclude(&self, verdict: &VerdictFile<'_>) -> Result<(), RunFolderError> {
-        self.conclude_with(verdict, &[], &Properties::default())
+        self.conclude_with(verdict, ())
     }
 
     pub(crate) fn conclude_with(
         &self,
         verdict: &VerdictFile<'_>,
-        remarks: &[String],
-        properties: &Properties,
+        further: impl Serialize,
     ) -> Result<(), RunFolderError> {
-        let checked = std::fs::read(self.path.join("verdict.json")).unwrap_or_default();
-        let mut checked: Map<String, Value> = serde_json::from_slice(&checked).unwrap_or_default();
-        checked.retain(|key, _| CHECKERS_KEYS.contains(&key.as_str()));
-        let whole = VerdictWithFindings {
-            verdict,
-            remarks,
-            properties,
-            checked,
-        };
-        let text = serde_json::to_string_pretty(&whole).expect("verdicts serialize");
-        self.write("verdict.json", &text)?;
-        if !properties.is_empty() {
-            let text = serde_json::to_string_pretty(properties).expect("properties serialize");
-            self.write(PROPERTIES_FILE, &text)?;
-        }
+        self.write_json("verdict.json", &WithKeys { verdict, further })?;
         self.write("again.txt", &shell_line(verdict.command))
     }
 
@@ -200,11 +171,19 @@ impl RunFolder {
         if digests.is_empty() {
             Ok(())
         } else {
-            self.write(
-                DIGESTS,
-                &serde_json::to_string_pretty(digests).expect("digests serialize"),
-            )
+            self.write_json(DIGESTS, digests)
         }
+    }
+
+    pub(crate) fn write_json(
+        &self,
+        name: &str,
+        value: &impl Serialize,
+    ) -> Result<(), RunFolderError> {
+        self.write(
+            name,
+            &serde_json::to_string_pretty(value).expect("its keys are strings"),
+        )
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), RunFolderError> {

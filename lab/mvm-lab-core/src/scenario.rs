@@ -5,6 +5,7 @@ use std::{borrow::Cow, future::Future, pin::Pin, sync::Arc};
 use mvm_clock::Instant;
 use mvm_machine_core::cache::ContentKey;
 use mvm_topology::Topology;
+use mvm_verdict::{Code, Conclusion, Evidence, Level, Scope, Verdict};
 
 use crate::{
     background::BackgroundTasks,
@@ -151,8 +152,8 @@ impl Run {
         let outcome = match &result {
             Ok(_) => StepOutcome::Passed,
             Err(failure) => StepOutcome::Failed {
-                verdict: failure.verdict,
-                message: failure.message.clone(),
+                verdict: self.verdict_of(failure),
+                message: failure.to_string(),
             },
         };
         self.recorder.record(Event::StepEnded {
@@ -163,9 +164,63 @@ impl Run {
         result
     }
 
-    /// Adds a short clause to the verdict, such as a limit of what a pass shows.
+    /// Adds evidence for the verdict. Without a time, it gets the present one.
+    pub fn report(&self, evidence: Evidence) {
+        self.recorder.report(evidence);
+    }
+
+    /// Adds a harmless fact or a hint to the verdict.
     pub fn remark(&self, text: impl Into<String>) {
-        self.recorder.remarks.lock().push(text.into());
+        let text = text.into();
+        self.report(Evidence::new(Code::Note, &text).about(text));
+    }
+
+    /// Adds a key to `verdict.json`.
+    pub fn attach(&self, key: &str, value: serde_json::Value) {
+        let mut log = self.recorder.evidence.lock();
+        log.attachments.insert(key.to_owned(), value);
+    }
+
+    /// Sets the part of a test that this run is.
+    pub fn set_scope(&self, scope: Scope) {
+        self.recorder.evidence.lock().scope = scope;
+    }
+
+    /// Returns the level that the topology's rules give this evidence.
+    pub fn level(&self, evidence: &Evidence) -> Level {
+        self.recorder.evidence.lock().policy.level(evidence)
+    }
+
+    /// Returns the conclusion from the evidence so far.
+    pub fn conclusion(&self) -> Conclusion {
+        let observed = self.observed();
+        self.recorder.evidence.lock().conclusion(observed)
+    }
+
+    /// Returns the verdict for one error, given the doubts so far.
+    pub fn verdict_of(&self, failure: &Failure) -> Verdict {
+        let observed = self.observed();
+        self.recorder.evidence.lock().verdict_of(failure, observed)
+    }
+
+    /// Ends a workload: returns the conclusion so far as an error, unless it is a pass.
+    ///
+    /// A violation then counts only if the steps end with this error, so a test can expect one. An
+    /// unknown verdict and a violated property count in any case.
+    pub fn raise(&self) -> Outcome {
+        let observed = self.observed();
+        self.recorder.evidence.lock().raise(observed)
+    }
+
+    /// Returns the evidence that the lab observes for every run.
+    fn observed(&self) -> Vec<Evidence> {
+        let mut observed = self.properties().evidence();
+        for machine in self.machines() {
+            let limits = machine.volume_limits_met().into_iter();
+            observed
+                .extend(limits.map(|it| Evidence::new(Code::VolumeLimit, it).on(machine.name())));
+        }
+        observed
     }
 
     /// Puts a line, such as a measurement, into the reports.

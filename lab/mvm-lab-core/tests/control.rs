@@ -21,10 +21,10 @@ use mvm_lab_core::{
     report::{self, Colours},
     runner::{self, KeepRunning, RunOptions},
     scenario::{Failure, Outcome, Run, Scenario},
-    verdict::Verdict,
 };
 use mvm_machine_core::console::Said;
 use mvm_topology::{MachineConfig, Topology};
+use mvm_verdict::Verdict;
 use support::{ALLOWED, signal};
 use tokio::sync::oneshot;
 
@@ -244,7 +244,7 @@ fn a_failed_lab_stays_and_is_asked_by_others() {
         .expect("the run ends")
     });
     let report = report.unwrap();
-    assert_eq!(report.verdict, Verdict::Failed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Failed, "{:?}", report.message);
     assert_eq!(report.message.as_deref(), Some("as planned"));
     let left = runtime.block_on(Client::newest(&runs)).unwrap_err();
     assert!(matches!(left, ClientError::NoLab { .. }), "{left:?}");

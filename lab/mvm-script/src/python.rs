@@ -24,10 +24,10 @@ use mvm_lab_core::{
     runner::interrupted,
     scenario::{Failure, Outcome, Run},
     scratch,
-    verdict::Verdict,
 };
 use mvm_machine_core::path_variable;
 use mvm_machine_core::process::{Child, Exit, Keeper, PathGuard, ProcessError};
+use mvm_verdict::Verdict;
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -171,7 +171,7 @@ pub(crate) async fn run_script(
             () = attempt.abandoned() => None,
         };
         match (attempt.finish(), outcome) {
-            (_, Some(Err(failure))) if failure.verdict == Verdict::Interrupted => {
+            (_, Some(Err(failure))) if failure.conclusion().verdict() == Verdict::Interrupted => {
                 return Err(failure);
             }
             (Some(miss), _) => preparation.note_miss(miss),
@@ -252,13 +252,13 @@ fn early_exit(exit: Option<Exit>) -> Failure {
 /// is no evidence against the system under test.
 fn attribute_failure(failure: Failure, failed_start: Option<MachineError>) -> Failure {
     match failed_start.map(Failure::from) {
-        Some(start) if failure.verdict == Verdict::Failed => Failure {
-            verdict: start.verdict,
-            message: format!(
+        Some(start) if failure.conclusion().verdict() == Verdict::Failed => Failure::of_released(
+            start.conclusion().verdict(),
+            format!(
                 "{}\nwithout this machine the script failed:\n{}",
                 start.message, failure.message
             ),
-        },
+        ),
         _ => failure,
     }
 }
@@ -363,10 +363,10 @@ impl PythonProcess {
             mvm_clock::on_host(async { mvm_clock::timeout(PYTHON_EXIT_TIMEOUT, exit).await }).await;
         match served.map_err(|error| Failure::trouble(&error))? {
             Some(finished) if finished.end == ScriptVerdict::Passed => Ok(()),
-            Some(finished) => Err(Failure {
-                verdict: finished.end.into(),
-                message: finished.message.unwrap_or_default(),
-            }),
+            Some(finished) => Err(Failure::of_released(
+                finished.end.into(),
+                finished.message.unwrap_or_default(),
+            )),
             None => Err(early_exit(self.child.try_exit())),
         }
     }
@@ -452,12 +452,12 @@ mod tests {
             })
         };
         let failure = attribute_failure(Failure::broken("no ping"), off());
-        assert_eq!(failure.verdict, Verdict::Unknown);
+        assert_eq!(failure.conclusion().verdict(), Verdict::Unknown);
         for part in ["machine b", "no ping"] {
             assert!(failure.message.contains(part), "{}", failure.message);
         }
         let failure = attribute_failure(Failure::broken("no ping"), None);
-        assert_eq!(failure.verdict, Verdict::Failed);
+        assert_eq!(failure.conclusion().verdict(), Verdict::Failed);
     }
 
     #[test]

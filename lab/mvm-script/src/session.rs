@@ -11,9 +11,9 @@ use mvm_lab_core::{
     machine::{Machine, MachineError},
     network::Capture,
     scenario::Run,
-    verdict::Verdict,
 };
 use mvm_machine_core::cache::ContentKey;
+use mvm_verdict::Verdict;
 use parking_lot::Mutex as SyncMutex;
 use serde_json::Value;
 

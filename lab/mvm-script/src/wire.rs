@@ -15,9 +15,9 @@ use mvm_lab_core::{
     machine::{MachineError, is_refused_fault},
     network::NetworkError,
     scenario::Failure,
-    verdict::Verdict,
     wait::WaitError,
 };
+use mvm_verdict::Verdict;
 use serde::{
     Deserialize, Deserializer, Serialize,
     de::{Error as _, IgnoredAny},
@@ -408,7 +408,7 @@ impl From<FaultError> for RequestError {
 
 impl From<Failure> for RequestError {
     fn from(failure: Failure) -> RequestError {
-        match failure.verdict {
+        match failure.conclusion().verdict() {
             Verdict::Failed => RequestError::assertion(failure.message),
             _ => RequestError::machine(failure.message),
         }

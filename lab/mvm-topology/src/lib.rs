@@ -36,6 +36,7 @@ mod sharing;
 mod suggestion;
 mod topology;
 mod validate;
+mod verdict;
 mod workload;
 
 pub use mvm_fault_core::OperationName;

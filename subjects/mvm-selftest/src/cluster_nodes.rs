@@ -10,11 +10,11 @@ use mvm_lab_core::{
     lab::Lab,
     machine::Machine,
     scenario::{Failure, Outcome, Preparation, Run, Scenario, ScenarioFuture},
-    verdict::Verdict,
     wait::{self, ProbeResult},
 };
 use mvm_text::listed;
 use mvm_topology::{MachineConfig, ServiceSpec, Topology};
+use mvm_verdict::Verdict;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -63,10 +63,10 @@ impl ClusterView {
         if (self.term, &self.leader) == (after.term, &after.leader) {
             Ok(())
         } else {
-            Err(Failure {
-                verdict: Verdict::Unknown,
-                message: format!("before {what}: {self}; after it: {after}"),
-            })
+            Err(Failure::of_released(
+                Verdict::Unknown,
+                format!("before {what}: {self}; after it: {after}"),
+            ))
         }
     }
 }

@@ -4,8 +4,8 @@ use mvm_lab_core::{
     lab::Lab,
     scenario::{Failure, Outcome},
     starvation::LoadMeter,
-    verdict::Verdict,
 };
+use mvm_verdict::Verdict;
 
 use super::services::{SERVICE, TOKEN_SERVICE};
 
@@ -19,10 +19,10 @@ impl Timing {
     /// a wrong result, so a check of safety must not use this.
     pub(super) fn missed(&self, message: String) -> Failure {
         match &self.starvation {
-            Some(starvation) => Failure {
-                verdict: Verdict::Unknown,
-                message: format!("{message}; {starvation}; use a quieter host"),
-            },
+            Some(starvation) => Failure::of_released(
+                Verdict::Unknown,
+                format!("{message}; {starvation}; use a quieter host"),
+            ),
             None => Failure::broken(message),
         }
     }
@@ -57,7 +57,9 @@ pub(super) async fn in_time<T, E: Into<Failure>>(
 ) -> Outcome<T> {
     let (result, timing) = timed(lab, work).await;
     match result.map_err(Into::into) {
-        Err(failure) if failure.verdict == Verdict::Failed => Err(timing.missed(failure.message)),
+        Err(failure) if failure.conclusion().verdict() == Verdict::Failed => {
+            Err(timing.missed(failure.message))
+        }
         other => other,
     }
 }
@@ -108,11 +110,11 @@ mod tests {
                 ProbeResult::NotYet("none".to_owned())
             });
             let failure = in_time(lab, idle).await.unwrap_err();
-            assert_eq!(failure.verdict, Verdict::Failed, "{failure}");
+            assert_eq!(failure.conclusion().verdict(), Verdict::Failed, "{failure}");
 
             run.start_all().await?;
             let failure = stalled(lab).await;
-            assert_eq!(failure.verdict, Verdict::Unknown);
+            assert_eq!(failure.conclusion().verdict(), Verdict::Unknown);
             assert!(failure.message.starts_with("late; machines waited"));
 
             machine.succeed("touch /tmp/crash").await?;

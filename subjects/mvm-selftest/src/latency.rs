@@ -6,11 +6,9 @@
 use std::{path::Path, time::Duration};
 
 use mvm_lab_core::network::{Delay, Jitter, Latency};
-use mvm_lab_core::{
-    scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
-    verdict::Verdict,
-};
+use mvm_lab_core::scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture};
 use mvm_text::{counted, duration::show};
+use mvm_verdict::Verdict;
 
 use super::{
     cluster_nodes::{AGREE_TIMEOUT, Cluster, three_nodes},
@@ -53,12 +51,9 @@ Verdict::Unknown
 } else {
 Verdict::Failed
 };
-            return Err(Failure {
-                verdict,
-                message: format!(
+            return Err(Failure::of_released(verdict,  format!(
                     "{elections} elections at {} each way; the longest silence of a machine was {}", show(INTERCITY_DELAY), show(writes.longest_silence)
-                ),
-            });
+                )));
         }
         cluster.check_job_lists(&cluster.names()).await
     })

@@ -12,11 +12,11 @@ use std::{
 use mvm_lab_core::{
     ensure,
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
-    verdict::Verdict,
     wait::ProbeResult,
 };
 use mvm_queue_check::{Action, Ask, Class, Consistency, Ends, JobSeen, Plan, Rules, Told};
 use mvm_text::listed;
+use mvm_verdict::Verdict;
 use serde_json::{Value, json};
 
 use super::{
@@ -243,15 +243,15 @@ async fn crash_during_jobs(recorder: &ClusterRecorder<'_>, victim: &str, role: R
     ));
     if took > limit {
         // A stalled host could also explain the delay.
-        return Err(Failure {
-            verdict: Verdict::Unknown,
-            message: format!(
+        return Err(Failure::of_released(
+            Verdict::Unknown,
+            format!(
                 "the jobs of {victim}, {}, ran elsewhere after {:.1} s; the limit is {:.1} s",
                 role.description(),
                 took.as_secs_f64(),
                 limit.as_secs_f64()
             ),
-        });
+        ));
     }
     cluster.machine(victim).start().await?;
     cluster

@@ -9,9 +9,9 @@ use mvm_lab_core::{
     lab::Lab,
     machine::Machine,
     scenario::{Failure, Outcome},
-    verdict::Verdict,
     wait::{self, ProbeResult},
 };
+use mvm_verdict::Verdict;
 use serde_json::{Value, json};
 
 use super::{api, deadline::in_time, services::SERVICE};
@@ -43,10 +43,10 @@ pub(super) async fn deploy(node: &Machine) -> Outcome {
         return Err(error.into());
     }
     let hint = "an unoptimised node may still be compiling; `cargo xtask setup` optimises it";
-    Err(Failure {
-        verdict: Verdict::Unknown,
-        message: format!("{error}; {hint}"),
-    })
+    Err(Failure::of_released(
+        Verdict::Unknown,
+        format!("{error}; {hint}"),
+    ))
 }
 
 /// Starts a workflow, and returns its id.

@@ -13,10 +13,10 @@ use mvm_lab_core::{
     runner::{self, Report, RunError, RunOptions},
     scenario::Failure,
     simulation::{OriginalRun, Plan, RECORD, SavedStates},
-    verdict::Verdict,
 };
 use mvm_script::{Debugger, ScriptError};
 use mvm_text::quoted;
+use mvm_verdict::Verdict;
 
 use super::{latest, replay::RunRoot, run};
 use crate::{
@@ -70,7 +70,9 @@ pub(super) async fn debug(arguments: DebugArgs) -> CommandResult<ExitCode> {
     let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
     let interrupted = pin!(interrupts.next().map(runner::interrupted));
     let outcome = debugger.run(&folder, interrupted).await;
-    outcome.map_err(|failure| CommandError::new(failure.verdict.exit_code(), failure))?;
+    outcome.map_err(|failure| {
+        CommandError::new(failure.conclusion().verdict().exit_code(), failure)
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -109,9 +111,12 @@ impl Replays {
 /// Returns the reason why a replay ended before the prompt had left it.
 fn failure_of(ended: CommandResult<Report>) -> Failure {
     let (verdict, message) = match ended {
-        Ok(report) => (report.verdict, report.message.unwrap_or_default()),
+        Ok(report) => (
+            report.verdict(),
+            report.conclusion.message().unwrap_or_default(),
+        ),
         Err(error) if error.exit_code() == UNFIT => (Verdict::Unfit, error.to_string()),
         Err(error) => (Verdict::Unknown, error.to_string()),
     };
-    Failure { verdict, message }
+    Failure::of_released(verdict, message)
 }

@@ -8,9 +8,9 @@ use mvm_lab_core::{
     report,
     run_folder::shell_line,
     runner,
-    verdict::Verdict,
 };
 use mvm_machine_core::host::{HostView, Installer, survey};
+use mvm_verdict::Verdict;
 
 use super::{doctor, run};
 use crate::{cli::DemoArgs, command_error::CommandResult};
@@ -45,7 +45,7 @@ pub(super) async fn demo(arguments: DemoArgs) -> CommandResult<ExitCode> {
         let page = shell_line(&[page.to_string_lossy().into_owned()]);
         run::print_text(arguments.json, &format!("report: {page}\n"))?;
     }
-    Ok(ExitCode::from(report.verdict.exit_code()))
+    Ok(ExitCode::from(report.verdict().exit_code()))
 }
 
 /// Returns a reporter whose output fits two screens, and has the next step before the verdict.

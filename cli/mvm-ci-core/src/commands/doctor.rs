@@ -3,7 +3,6 @@
 use std::{io::Write, process::ExitCode, sync::Arc, time::Duration};
 
 use mvm_exec::{Isolation, Kind};
-use mvm_lab_core::verdict::Verdict;
 use mvm_machine_core::{
     accelerator,
     cache::{Cache, CacheError},
@@ -13,6 +12,7 @@ use mvm_machine_core::{
     snapshot::{self, Known},
     stepping::{self, probe::Probed},
 };
+use mvm_verdict::Verdict;
 use serde::Serialize;
 
 use super::output;

@@ -11,11 +11,11 @@ use mvm_lab_core::{
     environment::{ReadyImage, build_images},
     interrupts::Interrupts,
     storage,
-    verdict::Verdict,
 };
 use mvm_machine_core::cache::{Cache, Entry, Freed};
 use mvm_text::counted;
 use mvm_topology::{Container, ImageKind};
+use mvm_verdict::Verdict;
 use serde_json::json;
 
 use super::workload;

@@ -7,10 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_lab_core::{
-    run_folder::shell_line, runs_directory::SHARD_FILE, simulation::RECORD, verdict::Verdict,
-};
+use mvm_lab_core::{run_folder::shell_line, runs_directory::SHARD_FILE, simulation::RECORD};
 use mvm_text::quoted;
+use mvm_verdict::Verdict;
 use mvm_workload_core::record::RECORD_FILE;
 use serde_json::Value;
 

@@ -13,9 +13,9 @@ use mvm_lab_core::{
     runner::{self, RunOptions},
     scenario::{Failure, Outcome, Run, Scenario},
     scratch,
-    verdict::Verdict,
 };
 use mvm_topology::{Container, MachineConfig, ServiceStart, Topology};
+use mvm_verdict::Verdict;
 
 use super::{attach, image::from_here, live, run::accelerator};
 use crate::{
@@ -58,10 +58,10 @@ pub(super) async fn run(arguments: OneShotArgs) -> CommandResult<ExitCode> {
     let report = runner::run(&scenario, options)
         .await
         .map_err(|error| OneShotError(error.to_string()))?;
-    match (code.get(), report.verdict) {
+    match (code.get(), report.verdict()) {
         (Some(code), _) => Ok(*code),
         (None, Verdict::Interrupted) => Ok(ExitCode::from(INTERRUPTED)),
-        (None, _) => Err(OneShotError(report.message.unwrap_or_default()).into()),
+        (None, _) => Err(OneShotError(report.conclusion.message().unwrap_or_default()).into()),
     }
 }
 

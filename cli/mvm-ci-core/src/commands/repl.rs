@@ -27,9 +27,9 @@ pub(super) async fn repl(arguments: ReplArgs) -> CommandResult<ExitCode> {
     );
     let report = runner::run(&prompt.scenario(shown), options).await?;
     run::print_folder(false, &report)?;
-    if let Some(message) = &report.message {
+    if let Some(message) = &report.conclusion.message() {
         // The terminal may be gone.
         let _ = output::print_notice(message);
     }
-    Ok(ExitCode::from(report.verdict.exit_code()))
+    Ok(ExitCode::from(report.verdict().exit_code()))
 }

@@ -13,10 +13,10 @@ use mvm_lab_core::{
     runner::{self, Report, RunOptions},
     seed::Seed,
     simulation::{OriginalRun, Plan},
-    verdict::Verdict,
 };
 use mvm_text::quoted;
 use mvm_topology::Selection;
+use mvm_verdict::Verdict;
 use mvm_workload_core::{
     record::{self, Record, RecordError},
     spec::{Request, Source},
@@ -78,13 +78,13 @@ pub(super) async fn replay(mut arguments: ReplayRunArgs) -> CommandResult<ExitCo
     };
     if let Ok(original) = Record::read(folder)
         && let Some(property) = &original.property
-        && report.verdict != Verdict::Interrupted
+        && report.verdict() != Verdict::Interrupted
     {
         original.pass_property_to(&report.folder)?;
         run::print_text(arguments.json, &reproduction(property, &report)?)?;
     }
     run::print_folder(arguments.json, &report)?;
-    Ok(ExitCode::from(report.verdict.exit_code()))
+    Ok(ExitCode::from(report.verdict().exit_code()))
 }
 
 /// Returns a line that says whether a replay violated the property `name` again.
@@ -101,7 +101,7 @@ fn reproduction(name: &str, report: &Report) -> Result<String, RecordError> {
     }
     let instead = match properties.first_violated() {
         Some(other) => format!(", but {} was", quoted(&other.name)),
-        None if report.verdict == Verdict::Failed => ", and this is another failure".to_owned(),
+        None if report.verdict() == Verdict::Failed => ", and this is another failure".to_owned(),
         None => String::new(),
     };
     Ok(format!(

@@ -45,7 +45,7 @@ pub(super) async fn up(arguments: UpArgs) -> CommandResult<ExitCode> {
     }
     let report = runner::run(&scenario, options).await?;
     run::print_folder(arguments.json, &report)?;
-    Ok(ExitCode::from(report.verdict.exit_code()))
+    Ok(ExitCode::from(report.verdict().exit_code()))
 }
 
 /// Starts the machines, and forwards the TCP ports that a compose file publishes.

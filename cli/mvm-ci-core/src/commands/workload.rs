@@ -11,12 +11,12 @@ use mvm_lab_core::{
     container::images,
     container_test,
     scenario::{Failure, Scenario, Steps},
-    verdict::Verdict,
 };
 use mvm_script::{ScriptTest, Workload};
 use mvm_selftest::bring_program;
 use mvm_text::listed;
 use mvm_topology::{Definition, Selection, WorkloadKind};
+use mvm_verdict::Verdict;
 use mvm_workload_core::{
     ScriptWorkload, clients,
     hunt::EPISODE,
@@ -64,11 +64,10 @@ fn requiring_workload(mut scenario: Scenario) -> Scenario {
                 .iter()
                 .any(|file| run.folder.path().join(file).exists())
                 .then_some(())
-                .ok_or_else(|| Failure {
-                    verdict: Verdict::Unknown,
-                    message:
+                .ok_or_else(|| {
+                    Failure::of_released(Verdict::Unknown, 
                         "the flags ask for a workload, but the script did not call `workload.run()`"
-                            .to_owned(),
+                            .to_owned())
                 })
         })
     });
@@ -82,10 +81,10 @@ fn steps_of(test: CommandResult<Test>) -> Steps {
         .map_err(|error| error.to_string());
     Box::new(move |run| match &scenario {
         Ok(scenario) => (scenario.run)(run),
-        Err(message) => Box::pin(std::future::ready(Err(Failure {
-            verdict: Verdict::Unknown,
-            message: message.clone(),
-        }))),
+        Err(message) => Box::pin(std::future::ready(Err(Failure::of_released(
+            Verdict::Unknown,
+            message.clone(),
+        )))),
     })
 }
 

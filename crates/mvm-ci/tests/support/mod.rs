@@ -9,8 +9,8 @@ use mvm_lab_core::{
     lab::StartBy,
     report::{self, Colours},
     runner::{self, RunOptions},
-    verdict::Verdict,
 };
+use mvm_verdict::Verdict;
 
 /// Runs a scenario by name, and shows its lines. If the lab had a problem, so that the verdict is unknown, it shows that and
 /// runs the scenario once more.
@@ -29,7 +29,7 @@ pub(crate) fn check(name: &str, start: StartBy) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let run = || runtime.block_on(runner::run(scenario, options())).unwrap();
     let mut report = run();
-    if report.verdict == Verdict::Unknown {
+    if report.verdict() == Verdict::Unknown {
         // `println!` would show this only of tests that fail.
         let shown = writeln!(
             std::io::stdout(),
@@ -41,7 +41,7 @@ pub(crate) fn check(name: &str, start: StartBy) {
         report = run();
     }
     assert_eq!(
-        report.verdict,
+        report.verdict(),
         Verdict::Passed,
         "{:?}; see {}",
         report.message,

@@ -10,9 +10,9 @@ use mvm_lab_core::{
     event::{Event, TimedEvent},
     runner::{self, RunOptions},
     scenario::{Outcome, Preparation, Run, Scenario, ScenarioFuture},
-    verdict::Verdict,
 };
 use mvm_topology::{MachineConfig, ServiceSpec, Topology};
+use mvm_verdict::Verdict;
 
 use super::print;
 
@@ -147,7 +147,7 @@ async fn run(scenario: Scenario) -> Vec<TimedEvent> {
         ..RunOptions::new(runs, ["cargo", "xtask", "bench", "boot"])
     };
     let report = runner::run(&scenario, options).await.unwrap();
-    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
     let mut events = events.lock().unwrap();
     std::mem::take(&mut *events)
 }

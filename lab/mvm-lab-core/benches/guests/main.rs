@@ -21,10 +21,10 @@ use std::{
 use mvm_lab_core::{
     runner::{self, RunOptions},
     scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture},
-    verdict::Verdict,
 };
 use mvm_machine_core::machine::Mtu;
 use mvm_topology::{ImageContents, MachineConfig, SegmentConfig, ServiceSpec, Topology};
+use mvm_verdict::Verdict;
 
 /// Where a child's QEMU finds `vde_switch`, and how a child is told to measure.
 const MTU: &str = "MVM_BENCH_MTU";
@@ -139,6 +139,6 @@ async fn throughput(mtu: u64) -> f64 {
     let runs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("runs");
     let options = RunOptions::new(runs, ["cargo", "xtask", "bench", "fabric"]);
     let report = runner::run(&scenario, options).await.unwrap();
-    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
     *MEASURED.lock().unwrap()
 }

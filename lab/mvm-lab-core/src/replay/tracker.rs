@@ -17,6 +17,7 @@ use mvm_machine_core::{
     stepping::{Conductor, Trace},
 };
 use mvm_topology::{GuestContent, Member, Topology};
+use mvm_verdict::{Code, Conclusion, Verdict};
 use parking_lot::Mutex;
 
 use super::{
@@ -32,7 +33,6 @@ use crate::{
     machine::Common,
     run_folder::{RunFolder, RunFolderError},
     seed::Seed,
-    verdict::Verdict,
 };
 
 /// The maximum number of differing inputs to report.
@@ -268,13 +268,10 @@ impl ReplayTracker {
         state.difference().or(end)
     }
 
-    /// Completes the record. A passing replay that diverged gets the verdict unknown, since it
-    /// proves nothing about the original.
-    pub(crate) fn conclude(&self, outcome: Outcome) -> Outcome {
-        let verdict = outcome
-            .as_ref()
-            .err()
-            .map_or(Verdict::Passed, |failure| failure.verdict);
+    /// Completes the record. Fails for a passing replay that diverged, since it proves nothing
+    /// about the original.
+    pub(crate) fn conclude(&self, conclusion: &Conclusion) -> Outcome {
+        let verdict = conclusion.verdict();
         let (hashes, elapsed) = (self.conductor.hashes(), self.conductor.elapsed());
         let state = &mut *self.state.lock();
         let nanoseconds = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
@@ -293,7 +290,7 @@ impl ReplayTracker {
         state.record.end = Some(RunEnd {
             at_ns: nanoseconds(elapsed),
             verdict: verdict.word().to_owned(),
-            failure: outcome.as_ref().err().map(failure_summary),
+            failure: conclusion.message().map(failure_summary),
         });
         let hashes = hashes
             .iter()
@@ -304,9 +301,9 @@ impl ReplayTracker {
                 Vec::from_iter(hashes).join(", ")
             ));
         }
-        let mut outcome = outcome;
+        let mut outcome = Ok(());
         if state.original.is_some() && verdict != Verdict::Interrupted {
-            outcome = state.compare(outcome);
+            outcome = state.compare(verdict);
         }
         let flushed = state.steps.flush().map_err(|source| RunFolderError {
             path: state.folder.join(STEPS),
@@ -333,7 +330,7 @@ impl TrackerState {
         self.changed.push(input.to_owned());
     }
 
-    fn compare(&mut self, outcome: Outcome) -> Outcome {
+    fn compare(&mut self, verdict: Verdict) -> Outcome {
         self.steps.end();
         let end = self
             .original
@@ -358,20 +355,18 @@ impl TrackerState {
                 "the replay is exact: every machine took the same steps as in the original"
                     .to_owned(),
             );
-            return outcome;
+            return Ok(());
         };
         self.note(if has_same_course {
 format!("this is not the same run as the original: {why}; its machines took the same steps nevertheless")
 } else {
 format!("the replay is not exact: {why}")
 });
-        match outcome {
-            Ok(()) if !has_same_course => Err(Failure {
-                verdict: Verdict::Unknown,
-                message: format!("the test passed, but in another run than the original: {why}"),
-            }),
-            outcome => outcome,
+        if verdict == Verdict::Passed && !has_same_course {
+            let message = format!("the test passed, but in another run than the original: {why}");
+            return Err(Failure::new(Code::ReplayDiverged, message));
         }
+        Ok(())
     }
 
     /// Describes the differences between the replay and the original so far.
@@ -392,15 +387,11 @@ pub(crate) async fn mismatch() -> Failure {
     let Some(conductor) = Conductor::current() else {
         return std::future::pending().await;
     };
-    Failure {
-        verdict: Verdict::Unknown,
-        message: conductor.mismatch().await,
-    }
+    Failure::new(Code::ReplayDiverged, conductor.mismatch().await)
 }
 
-fn failure_summary(failure: &Failure) -> String {
-    let words = failure
-        .message
+fn failure_summary(message: String) -> String {
+    let words = message
         .trim_end()
         .lines()
         .last()

@@ -7,13 +7,11 @@ use std::{
 };
 
 use mvm_property::{Properties, Status};
+use mvm_verdict::Verdict;
 use parking_lot::Mutex;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
-use crate::{
-    event::{Event, Listener, StepOutcome},
-    verdict::Verdict,
-};
+use crate::event::{Event, Listener, StepOutcome};
 
 /// A JUnit report that collects one suite per run.
 #[derive(Clone, Default)]

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, io::Write, time::Duration};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use mvm_topology::JOURNAL;
+use mvm_verdict::Verdict;
 
 use crate::{
     event::{Event, Listener, LogLevel, MachineState, ServiceState, StepOutcome, TimedEvent},
     run_folder::shell_line,
-    verdict::Verdict,
 };
 
 /// Commands are truncated to this length.

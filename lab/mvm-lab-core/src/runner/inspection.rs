@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use mvm_verdict::Conclusion;
 
-use crate::{
-    replay::ReplayTracker,
-    scenario::{Outcome, Run},
-};
+use crate::{replay::ReplayTracker, scenario::Run};
 
 /// Uses the machines of a replay after its deterministic part.
 pub trait Inspector: Send + Sync {
@@ -23,16 +21,16 @@ pub struct Stop<'a> {
     pub at: Duration,
     /// The difference from the original, unless the replay is exact so far.
     pub difference: Option<String>,
-    /// The outcome, if the test has ended.
-    pub outcome: Option<&'a Outcome>,
+    /// The conclusion, if the test has ended.
+    pub conclusion: Option<&'a Conclusion>,
 }
 
 impl<'a> Stop<'a> {
-    pub(super) fn of(run: &Run, outcome: Option<&'a Outcome>) -> Stop<'a> {
+    pub(super) fn of(run: &Run, conclusion: Option<&'a Conclusion>) -> Stop<'a> {
         Stop {
             at: run.recorder.elapsed(),
             difference: run.tracker.as_ref().and_then(ReplayTracker::difference),
-            outcome,
+            conclusion,
         }
     }
 }

@@ -3,7 +3,7 @@
 
 mod inspection;
 mod preparation;
-mod violations;
+mod report;
 
 use std::{
     path::PathBuf,
@@ -16,23 +16,29 @@ use mvm_clock::Instant;
 use mvm_machine_core::stepping::Conductor;
 use mvm_text::quoted;
 use mvm_topology::Topology;
+use mvm_verdict::{Code, Conclusion};
 
 use crate::{
     background::BackgroundTasks,
     control::Control,
     environment::{Environment, EnvironmentOptions},
-    event::{EVENTS_VERSION, Event, EventDetails, LineListener, Listener, Recorder, milliseconds},
+    event::{
+        EVENTS_VERSION, Event, EventDetails, LineListener, Listener, Recorder, TimedEvent,
+        milliseconds,
+    },
     formation::ClusterFormation,
     interrupts::{Interrupt, Interrupts},
     lab::{Lab, StartBy},
     replay::{self, Plan, ReplayTracker},
-    run_folder::{RunFolder, RunFolderError, VerdictFile, shell_line},
+    run_folder::{RunFolder, RunFolderError, shell_line},
     scenario::{Failure, Outcome, Preparation, Run, Scenario},
     seed::{SEED_VARIABLE, Seed, SeedError},
-    verdict::Verdict,
 };
 
-pub use self::inspection::{Inspector, Stop};
+pub use self::{
+    inspection::{Inspector, Stop},
+    report::Report,
+};
 
 /// A placeholder for the run folder in [`RunOptions::command`]. No real argument contains a NUL
 /// byte.
@@ -91,17 +97,6 @@ pub enum KeepRunning {
     Unpassed,
     /// Machines keep running for interactive use if the scenario passed.
     Passed,
-}
-
-/// The result of a run.
-#[derive(Debug)]
-pub struct Report {
-    /// The verdict.
-    pub verdict: Verdict,
-    /// The reason, unless the run passed.
-    pub message: Option<String>,
-    /// The run folder.
-    pub folder: PathBuf,
 }
 
 /// An error that prevents a run from starting or from recording its verdict.
@@ -168,6 +163,7 @@ pub async fn run_steps(
         .map_err(RunError::Signals)?;
     let active = ActiveRun::new(name, options, plan)?;
     active.recorder.properties().add_rules(&topology.properties);
+    active.recorder.evidence.lock().policy = topology.policy();
     let (run, outcome) = tokio::select! {
         // Check signals first, because one may also fail a step, such as a prompt whose terminal
         // was closed.
@@ -276,19 +272,13 @@ impl ActiveRun {
                 biased;
                 () = self.stop_time() => match self.offer_machines(&run).await {},
                 never = crate::reseeding::follow_path(&run.lab) => match never {},
-                outcome = violations::watch(run.properties(), &mut steps) => outcome,
+                outcome = &mut steps => outcome,
+                () = run.properties().ends_run() => Ok(()),
             }
         };
         // If the cluster did not form, other runs must not wait while its machines are kept
         // running.
         run.formed.end();
-        if outcome.is_ok() {
-            let limits = run
-                .machines()
-                .flat_map(|machine| machine.volume_limits_met());
-            limits.take(1).for_each(|limit| run.remark(limit));
-        }
-        let outcome = outcome.map_err(|failure| with_volume_limits(&run, failure));
         (Some(run), outcome)
     }
 
@@ -305,7 +295,7 @@ impl ActiveRun {
         run.properties().print_only();
         match &self.options.inspector {
             Some(inspector) => inspector.inspect(run, Stop::of(run, None)).await,
-            None => print_attach_instructions(run, &Ok(())),
+            None => print_attach_instructions(run, &Conclusion::default()),
         }
         std::future::pending().await
     }
@@ -320,10 +310,8 @@ impl ActiveRun {
         let options = &self.options;
         let environment =
             Environment::prepare(&options.environment, topology, self.folder.path()).await;
-        let environment = environment.map_err(|error| Failure {
-            verdict: Verdict::Unfit,
-            message: error.to_string(),
-        })?;
+        let environment =
+            environment.map_err(|error| Failure::new(Code::HostUnfit, error.to_string()))?;
         self.recorder.record(Event::Environment {
             qemu: environment.qemu_version.clone(),
             kernel: environment.kernel.release().to_owned(),
@@ -365,18 +353,25 @@ impl ActiveRun {
     async fn end(
         self,
         run: Option<Run>,
-        mut outcome: Outcome,
+        outcome: Outcome,
         mut interrupts: Interrupts,
     ) -> Result<Report, RunError> {
         let log = self.recorder.properties();
+        if let Err(failure) = outcome {
+            self.recorder.end_with(failure);
+        }
+        let conclude = || match &run {
+            Some(run) => run.conclusion(),
+            None => self.recorder.evidence.lock().conclusion(log.evidence()),
+        };
+        let mut conclusion = conclude();
         // Machines end one after another, which the remaining ones may report as a violation.
         let properties = log.snapshot();
-        if properties.first_violated().is_some() {
-            outcome = violations::include(log, outcome);
-        }
-        self.recorder.remarks.lock().extend(properties.remark());
-        if let Some(tracker) = &self.tracker {
-            outcome = tracker.conclude(outcome);
+        if let Some(tracker) = &self.tracker
+            && let Err(divergence) = tracker.conclude(&conclusion)
+        {
+            self.recorder.report(divergence);
+            conclusion = conclude();
         }
         if let Some(run) = run {
             let conductor = Conductor::current();
@@ -386,12 +381,12 @@ impl ActiveRun {
                 log.print_only();
                 conductor.iter().for_each(Conductor::release);
                 inspector
-                    .inspect(&run, Stop::of(&run, Some(&outcome)))
+                    .inspect(&run, Stop::of(&run, Some(&conclusion)))
                     .await;
-            } else if self.options.stay.applies_to(&outcome) {
+            } else if self.options.stay.applies_to(&conclusion) {
                 log.print_only();
                 conductor.iter().for_each(Conductor::release);
-                print_attach_instructions(&run, &outcome);
+                print_attach_instructions(&run, &conclusion);
                 let _ = interrupts.next().await;
             }
             let _attendance = conductor.and_then(|conductor| conductor.attend());
@@ -399,59 +394,26 @@ impl ActiveRun {
                 biased;
                 _ = replay::mismatch() => {}
                 () = run.end() => {}
-                name = interrupts.next() => outcome = outcome.and(Err(interrupted(name))),
+                name = interrupts.next() => if conclusion.decisive().is_none() {
+                    conclusion = interrupted(name).conclusion();
+                },
             }
         }
-        let (verdict, message) = match outcome {
-            Ok(()) => (Verdict::Passed, None),
-            Err(failure) => (failure.verdict, Some(failure.message)),
-        };
-        let duration_ms = milliseconds(self.started.elapsed());
-        let last = Event::RunEnded {
-            verdict,
-            message: message.clone(),
-            duration_ms,
-        };
-        let remarks = self.recorder.remarks.lock().clone();
-        let details = EventDetails {
-            remarks: remarks.clone(),
-            properties: properties.clone(),
-            ..EventDetails::default()
-        };
-        self.recorder.record_with(last, details);
-        let file = VerdictFile {
-            scenario: &self.scenario,
-            verdict,
-            exit_code: verdict.exit_code(),
-            message: message.as_deref(),
-            duration_ms,
-            command: &self.command,
-        };
-        self.folder.conclude_with(&file, &remarks, &properties)?;
-        // A missing report does not affect the verdict.
-        if let Err(error) = mvm_report::write(self.folder.path()) {
-            tracing::warn!("the run has no report: {error}");
-        }
-        Ok(Report {
-            verdict,
-            message,
+        let report = Report {
+            scenario: self.scenario,
+            conclusion,
+            properties,
+            attachments: std::mem::take(&mut self.recorder.evidence.lock().attachments),
+            duration_ms: milliseconds(self.started.elapsed()),
+            command: self.command,
             folder: self.folder.path().to_owned(),
-        })
+        };
+        let last =
+            TimedEvent::run_ended(&report.conclusion, &report.properties, report.duration_ms);
+        self.recorder.record_with(last.event, last.details);
+        report.save()?;
+        Ok(report)
     }
-}
-
-/// Makes a failure unknown if a limit of shared volumes may have caused it.
-fn with_volume_limits(run: &Run, mut failure: Failure) -> Failure {
-    if matches!(failure.verdict, Verdict::Failed | Verdict::Unknown) {
-        for limit in run
-            .machines()
-            .flat_map(|machine| machine.volume_limits_met())
-        {
-            failure.verdict = Verdict::Unknown;
-            failure.message += &format!("\n  a possible cause: {limit}");
-        }
-    }
-    failure
 }
 
 /// Prefixes `command` with the seed, so that it repeats the run's random choices.
@@ -465,26 +427,23 @@ pub(crate) fn with_seed(seed: Seed, command: &[String]) -> Vec<String> {
 
 /// Returns the failure of a run that `signal` stopped.
 pub fn interrupted(signal: Interrupt) -> Failure {
-    Failure {
-        verdict: Verdict::Interrupted,
-        message: format!("stopped by {signal}"),
-    }
+    Failure::new(Code::Interrupted, format!("stopped by {signal}"))
 }
 
 impl KeepRunning {
-    fn applies_to(self, outcome: &Outcome) -> bool {
+    fn applies_to(self, conclusion: &Conclusion) -> bool {
         match self {
             KeepRunning::Never => false,
-            KeepRunning::Unpassed => outcome.is_err(),
-            KeepRunning::Passed => outcome.is_ok(),
+            KeepRunning::Unpassed => conclusion.decisive().is_some(),
+            KeepRunning::Passed => conclusion.decisive().is_none(),
         }
     }
 }
 
 /// Prints instructions for attaching to machines that keep running.
-fn print_attach_instructions(run: &Run, outcome: &Outcome) {
-    if let Err(failure) = outcome {
-        run.note(format!("{}: {}", failure.verdict.word(), failure.message));
+fn print_attach_instructions(run: &Run, conclusion: &Conclusion) {
+    if conclusion.decisive().is_some() {
+        run.note(conclusion.to_string());
     }
     let names: Vec<_> = run
         .lab

@@ -6,7 +6,7 @@
 use mvm_machine_core::cache::{CacheError, ContentKey, Workspace};
 use mvm_topology::{MemoryPlan, Topology};
 
-use super::{RunFactory, violations};
+use super::RunFactory;
 use crate::{
     checkpoint::{self, CHECKPOINTS, CheckpointError, WallClock},
     event::Event,
@@ -67,7 +67,12 @@ async fn prepare(
     preparation: &Preparation,
 ) -> Outcome<Run> {
     let run = factory.build(topology).await?;
-    violations::watch(run.properties(), (preparation.run)(&run)).await?;
+    let outcome = tokio::select! {
+        biased;
+        outcome = (preparation.run)(&run) => outcome,
+        () = run.properties().ends_run() => Ok(()),
+    };
+    outcome.and_then(|()| run.raise())?;
     Ok(run)
 }
 

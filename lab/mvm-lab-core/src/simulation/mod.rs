@@ -94,7 +94,7 @@ pub async fn run(
         let work = async move |conductor: &Conductor| {
             conductor.follow(plan.path.clone(), plan.until, caching);
             let report = runner::run_with(&scenario, options, Some((plan, signals))).await;
-            report.map(|report| (states::is_void(conductor, report.verdict), report))
+            report.map(|report| (states::is_void(conductor, report.verdict()), report))
         };
         let hurry = Hurry::default();
         let mut running = std::pin::pin!(stepping::run(seed.0, hurry.clone(), work));
@@ -115,10 +115,8 @@ pub async fn run(
         if let Some(signal) = signal {
             return Err(SimulationError::Interrupted(signal));
         }
-        let why = report
-            .message
-            .as_deref()
-            .unwrap_or("the test ended before it");
+        let why = report.conclusion.message();
+        let why = why.as_deref().unwrap_or("the test ended before it");
         tracing::warn!("could not use a saved state, so the run starts from its beginning: {why}");
         saved.iter().for_each(SavedStates::distrust);
     }

@@ -10,6 +10,7 @@ use mvm_machine_core::{
     stepping::{Caching, Conductor},
 };
 use mvm_text::quoted;
+use mvm_verdict::Verdict;
 use parking_lot::Mutex;
 
 use crate::{
@@ -17,7 +18,6 @@ use crate::{
     replay::Plan,
     runner::RunOptions,
     seed::Seed,
-    verdict::Verdict,
 };
 
 /// The environment variable with the memory of saved states, in MiB.

@@ -14,11 +14,11 @@ use mvm_lab_core::{
     report::{self, Colours},
     runner::{self, RunOptions},
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    verdict::Verdict,
     wait::ProbeResult,
 };
 use mvm_script::{ScriptTest, Workload, WorkloadFuture};
 use mvm_topology::IntoTopology;
+use mvm_verdict::Verdict;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -130,7 +130,7 @@ fn pass(scenario: &Scenario, change: fn(&mut RunOptions)) -> Ran {
     change(&mut options);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let report = runtime.block_on(runner::run(scenario, options)).unwrap();
-    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
     let events = std::mem::take(&mut *events.lock().unwrap());
     Ran {
         events,

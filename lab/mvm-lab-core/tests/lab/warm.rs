@@ -11,10 +11,10 @@ use mvm_lab_core::{
     event::{Event, StartMethod},
     runner::{self, RunOptions},
     scenario::{Outcome, Run, Scenario, ScenarioFuture},
-    verdict::Verdict,
     warm,
 };
 use mvm_topology::MemoryPlan;
+use mvm_verdict::Verdict;
 
 use crate::support::{ALLOWED, two_machines};
 
@@ -89,7 +89,7 @@ async fn check(memory: MemoryPlan) {
             ..RunOptions::new(runs, ["cargo", "test"])
         };
         let report = runner::run(&scenario, options).await.unwrap();
-        assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+        assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
         let ways = ways.lock().unwrap().clone();
         assert_eq!(ways.len(), 6, "{ways:?}");
         if ways[..4] == [StartMethod::Warm; 4] {

@@ -15,9 +15,9 @@ use mvm_lab_core::{
     report::{self, Colours},
     runner::{self, RunOptions},
     scenario::{Run, Scenario, ScenarioFuture},
-    verdict::Verdict,
 };
 use mvm_topology::{MachineConfig, MemoryPlan, Topology};
+use mvm_verdict::Verdict;
 
 /// Only a hang takes this long.
 pub(crate) const ALLOWED: Duration = Duration::from_secs(30);
@@ -72,7 +72,7 @@ pub(crate) fn check_scenario(scenario: Scenario) -> Vec<String> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let report = runtime.block_on(runner::run(&scenario, options)).unwrap();
     assert_eq!(
-        report.verdict,
+        report.verdict(),
         Verdict::Passed,
         "{:?}; see {}",
         report.message,

@@ -23,9 +23,9 @@ use mvm_lab_core::{
     lab::StartBy,
     runner::{self, RunOptions},
     scenario::Scenario,
-    verdict::Verdict,
 };
 use mvm_topology::{ImageContents, ImageKind, MachineConfig, Topology};
+use mvm_verdict::Verdict;
 use serde_json::json;
 
 /// Long enough for three Debian machines to boot cold under emulation.
@@ -112,7 +112,7 @@ pub(crate) async fn run(scenario: &Scenario, start: StartBy) -> Vec<TimedEvent> 
         ..RunOptions::new(runs, ["cargo", "xtask", "bench", "scripts"])
     };
     let report = runner::run(scenario, options).await.unwrap();
-    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
     let mut events = events.lock().unwrap();
     std::mem::take(&mut *events)
 }

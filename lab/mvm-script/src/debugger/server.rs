@@ -4,7 +4,6 @@ use futures_util::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnorde
 use mvm_lab_core::{
     runner::{Inspector, Stop},
     scenario::Run,
-    verdict::Verdict,
 };
 use mvm_machine_core::stepping::Conductor;
 use serde_json::{Value, json};
@@ -129,10 +128,9 @@ fn changes_machine(verb: &MachineVerb) -> bool {
 }
 
 fn position(run: &Run, stop: &Stop<'_>) -> Value {
-    let end = stop.outcome.map(|outcome| match outcome {
-        Ok(()) => json!({ "verdict": Verdict::Passed }),
-        Err(failure) => json!({ "verdict": failure.verdict, "message": failure.message }),
-    });
+    let end = stop
+        .conclusion
+        .map(|end| json!({ "verdict": end.verdict(), "message": end.message() }));
     json!({
         "at_us": stop.at.as_micros(),
         "clock_us": run.recorder.elapsed().as_micros(),

@@ -25,8 +25,6 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The journal of a busy, emulated machine was seen to lag by 19 s.
 const JOURNAL_TIMEOUT: Duration = Duration::from_secs(60);
-/// A peer may notice the loss of a server this long before the lab does.
-const TROUBLE_LAG_MS: u64 = 1000;
 
 pub(super) struct IncidentMonitor<'r> {
     run: &'r Run,
@@ -109,7 +107,6 @@ impl<'r> IncidentMonitor<'r> {
     pub(super) async fn fail_start(&self, spec: &Spec, failure: Failure) -> Outcome<RunResult> {
         self.check_machines().await;
         self.detector.lock().settle(Duration::MAX);
-        self.distrust_after_trouble();
         let Some(property) = self.run.properties().violation() else {
             return Err(self.explain(downgrade_to_unknown(failure)));
         };
@@ -209,7 +206,6 @@ impl<'r> IncidentMonitor<'r> {
             }
         }
         self.settle(Duration::MAX);
-        self.distrust_after_trouble();
         let (trouble, anomaly_at_ms) = (self.trouble(), *self.anomaly_at_ms.lock());
         let detector = self.detector.lock();
         let is_later = |trouble: &Incident| anomaly_at_ms.is_some_and(|ms| ms < trouble.at_ms);
@@ -239,15 +235,6 @@ impl<'r> IncidentMonitor<'r> {
                         is_known
                     })
             });
-        }
-    }
-
-    fn distrust_after_trouble(&self) {
-        let at_ms = self.detector.lock().trouble().map(|trouble| trouble.at_ms);
-        if let Some(at_ms) = at_ms {
-            self.run
-                .properties()
-                .distrust_from(at_ms.saturating_sub(TROUBLE_LAG_MS));
         }
     }
 

@@ -296,7 +296,7 @@ fn not_fetched(failure: ClientFailure) -> String {
 mod tests {
     use std::path::Path;
 
-    use mvm_lab_core::verdict::Verdict::{Failed, Unknown};
+    use mvm_verdict::Verdict::{Failed, Unknown};
 
     use super::*;
     use crate::spec::{Request, tests::spec_in};

@@ -73,10 +73,7 @@ impl PhaseError {
         match self {
             PhaseError::NotRecovered(failed) => Failure::broken(&failed.why),
             PhaseError::Inconclusive(why) | PhaseError::Unconfirmed(why) => unknown(why),
-            PhaseError::Lab(Failure { verdict, message }) => Failure {
-                verdict: *verdict,
-                message: message.clone(),
-            },
+            PhaseError::Lab(failure) => failure.clone(),
         }
     }
 }
@@ -392,7 +389,7 @@ pub(super) fn round(time: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use mvm_lab_core::verdict::Verdict;
+    use mvm_verdict::Verdict;
 
     use super::*;
 
@@ -400,7 +397,7 @@ mod tests {
     fn trouble_of_the_lab_is_no_violation() {
         let failure = PhaseError::from(Failure::broken("no systemd")).failure();
         assert_eq!(
-            (failure.verdict, failure.message.as_str()),
+            (failure.conclusion().verdict(), failure.message.as_str()),
             (Verdict::Unknown, "no systemd")
         );
     }

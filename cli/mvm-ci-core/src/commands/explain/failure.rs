@@ -1,6 +1,7 @@
 //! Decides whether a branch failed in the same way as the original run.
 
-use mvm_lab_core::{runner::Report, verdict::Verdict};
+use mvm_lab_core::runner::Report;
+use mvm_verdict::Verdict;
 use mvm_workload_core::record::{self, Record, RecordError};
 
 use super::samples::BranchOutcome;
@@ -19,12 +20,14 @@ impl FailureSignature {
         }
         Ok(match Record::read(&report.folder) {
             Ok(record) if record.broken.is_some() => Self::Workload(Box::new(record)),
-            _ => Self::Script(origin(report.message.as_deref().unwrap_or_default())),
+            _ => Self::Script(origin(
+                report.conclusion.message().as_deref().unwrap_or_default(),
+            )),
         })
     }
 
     pub(super) fn classify(&self, branch: &Report) -> BranchOutcome {
-        match branch.verdict {
+        match branch.verdict() {
             Verdict::Passed => BranchOutcome::Passed,
             Verdict::Failed if self.matches(branch) => BranchOutcome::Same,
             Verdict::Failed => BranchOutcome::Other,
@@ -42,7 +45,7 @@ impl FailureSignature {
                     .any(|one| one.name == *name && one.violation().is_some())
             }),
             Self::Script(original) => {
-                *original == origin(branch.message.as_deref().unwrap_or_default())
+                *original == origin(branch.conclusion.message().as_deref().unwrap_or_default())
             }
         }
     }

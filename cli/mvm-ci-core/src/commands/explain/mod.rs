@@ -22,10 +22,10 @@ use mvm_lab_core::{
     runner::RunOptions,
     scratch,
     simulation::{OriginalRun, Plan, SavedStates},
-    verdict::Verdict,
 };
 use mvm_machine_core::status::Status;
 use mvm_text::{counted, duration::show, listed, quoted};
+use mvm_verdict::Verdict;
 use mvm_workload_core::record::Record;
 use serde::Serialize;
 
@@ -198,11 +198,11 @@ impl Explainer<'_> {
         let options = self.options(replay::print_warnings(self.arguments.json));
         let report = self.root.run(options, plan).await?;
         let replayed = OriginalRun::read(&report.folder)?;
-        match report.verdict {
+        match report.verdict() {
             Verdict::Interrupted => Ok(None),
             Verdict::Unfit => Err(CommandError::new(
-                report.verdict.exit_code(),
-                anyhow::Error::msg(report.message.unwrap_or_default()),
+                report.verdict().exit_code(),
+                anyhow::Error::msg(report.conclusion.message().unwrap_or_default()),
             )),
             _ if replayed.is_some_and(|run| run.has_course_of(&self.original)) => {
                 Ok(Some(FailureSignature::of(&report)?))
@@ -227,11 +227,11 @@ impl Explainer<'_> {
             ..Plan::default()
         };
         let report = self.root.run(self.options(Box::new(|_| {})), plan).await?;
-        if report.verdict == Verdict::Interrupted {
+        if report.verdict() == Verdict::Interrupted {
             return Ok(None);
         }
         let outcome = failure.classify(&report);
-        if let (BranchOutcome::Unknown, Some(why)) = (outcome, &report.message) {
+        if let (BranchOutcome::Unknown, Some(why)) = (outcome, &report.conclusion.message()) {
             let (at, why) = (
                 findings::time(at_ms),
                 why.lines().next().unwrap_or_default(),

@@ -17,10 +17,10 @@ use mvm_lab_core::{
     run_folder::shell_line,
     runner::{self, Report, RunOptions},
     simulation::OriginalRun,
-    verdict::Verdict,
 };
 use mvm_machine_core::status::Status;
 use mvm_text::{counted, duration::show, quoted};
+use mvm_verdict::Verdict;
 use mvm_workload_core::{
     faults::PlannedFault,
     record::{self, Record},
@@ -178,12 +178,12 @@ impl Shrinker<'_> {
             };
             let (report, failed) = report?;
             last_took = started.elapsed();
-            if report.verdict == Verdict::Interrupted {
+            if report.verdict() == Verdict::Interrupted {
                 self.ending = StopReason::Interrupted;
                 return Ok(());
             }
             // A deterministic run would come to no verdict again, unless the host was the cause.
-            let may_differ = self.branches.is_none() || report.verdict != Verdict::Unknown;
+            let may_differ = self.branches.is_none() || report.verdict() != Verdict::Unknown;
             unknown = if failed.is_none() && may_differ {
                 unknown + 1
             } else {
@@ -241,7 +241,7 @@ impl Shrinker<'_> {
             .await?;
         self.mark(&report)?;
         self.is_exact = OriginalRun::read(&report.folder)?.and_then(|run| run.is_exact());
-        if report.verdict == Verdict::Interrupted {
+        if report.verdict() == Verdict::Interrupted {
             self.ending = StopReason::Interrupted;
         } else if *self.is_exact.get_or_insert(false) {
             self.smallest = report.folder;
@@ -303,7 +303,7 @@ impl Shrinker<'_> {
                 found.broken.is_some()
                     || self.record.property.is_some() && found.fails_like(&self.record)
             }),
-            report.verdict,
+            report.verdict(),
         ) {
             (Some(found), _) => Some(found.fails_like(&self.record)),
             (None, _) if record::was_valid(&report.folder) => Some(false),
@@ -312,11 +312,13 @@ impl Shrinker<'_> {
         };
         let result = match failed {
             Some(true) => "failed again",
-            Some(false) if report.verdict == Verdict::Failed && self.record.property.is_some() => {
+            Some(false)
+                if report.verdict() == Verdict::Failed && self.record.property.is_some() =>
+            {
                 "failed in another way"
             }
             Some(false) => "did not fail",
-            None => report.verdict.word(),
+            None => report.verdict().word(),
         };
         let purpose = if self.search.is_searching() {
             ""

@@ -10,9 +10,9 @@ use mvm_lab_core::{
     runner::{Report, RunOptions},
     seed::Seed,
     simulation::{Change, Moment, Plan, SavedStates},
-    verdict::Verdict,
 };
 use mvm_text::{counted, duration::show};
+use mvm_verdict::Verdict;
 use mvm_workload_core::{
     branch::{FORMED, FaultChange},
     hunt::Hunt,
@@ -72,7 +72,7 @@ impl Branches {
         self.confirming.fetch_add(1, Ordering::Relaxed);
         let report = confirmation.conclude(report, &self.states).await;
         self.confirming.fetch_sub(1, Ordering::Relaxed);
-        if report.verdict == Verdict::Unknown {
+        if report.verdict() == Verdict::Unknown {
             // The cause may lie in the part that all of its episodes share.
             self.roots.lock().retire(root);
         }

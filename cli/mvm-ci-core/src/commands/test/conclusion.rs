@@ -7,10 +7,10 @@ use mvm_lab_core::{
     report::Junit,
     run_folder::shell_line,
     seed::Seed,
-    verdict::Verdict,
 };
 use mvm_property::{Properties, Status};
 use mvm_text::{counted, duration::show, listed, quoted};
+use mvm_verdict::Verdict;
 use mvm_workload_core::incidents;
 use serde_json::{Value, json};
 

@@ -11,9 +11,9 @@ use mvm_lab_core::{
     run_folder::shell_line,
     runner::{KeepRunning, OWN_FOLDER, Report, RunOptions},
     simulation::{OriginalRun, Plan, SavedStates},
-    verdict::Verdict,
 };
 use mvm_property::PROPERTIES_FILE;
+use mvm_verdict::Verdict;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
@@ -58,7 +58,7 @@ impl<'a> Confirmation<'a> {
 
     /// Returns the report that counts, and passes the rest of its events on.
     pub(super) async fn conclude(mut self, mut episode: Report, states: &SavedStates) -> Report {
-        if episode.verdict == Verdict::Failed {
+        if episode.verdict() == Verdict::Failed {
             let original = OriginalRun::read(&episode.folder).ok().flatten();
             let needs_replay = original.as_ref().is_none_or(OriginalRun::was_resumed);
             match self.confirm(original, &episode.folder).await {
@@ -86,7 +86,7 @@ impl<'a> Confirmation<'a> {
         self.warn(&doubt);
         let text = format!(
             "the episode {doubt}\n{}",
-            episode.message.take().unwrap_or_default()
+            episode.conclusion.message().unwrap_or_default()
         );
         for stamped in &mut self.events.lock().held {
             stamped.details.properties = Default::default();
@@ -104,7 +104,8 @@ impl<'a> Confirmation<'a> {
         if let Err(error) = write_unknown(&episode.folder, &text) {
             tracing::warn!("could not change the verdict in {folder}: {error}");
         }
-        (episode.verdict, episode.message) = (Verdict::Unknown, Some(text));
+        episode.conclusion =
+            mvm_verdict::Evidence::new(mvm_verdict::Code::NotReproduced, text).conclusion();
     }
 
     /// Returns the replay's report if it takes the place of the episode in `folder`.
@@ -146,7 +147,9 @@ impl<'a> Confirmation<'a> {
             }
             None => {
                 let _ = fs::remove_dir_all(&replay.folder);
-                return Err(CommandError::failed(replay.message.unwrap_or_default()));
+                return Err(CommandError::failed(
+                    replay.conclusion.message().unwrap_or_default(),
+                ));
             }
         }
         Ok(None)

@@ -16,10 +16,10 @@ use mvm_lab_core::{
     report,
     runner::{self, Report},
     seed::Seed,
-    verdict::Verdict,
 };
 use mvm_machine_core::status::Status;
 use mvm_text::duration::show;
+use mvm_verdict::Verdict;
 use mvm_workload_core::{
     hunt::{FAULT_STEP, Hunt},
     record::RECORD_FILE,
@@ -196,7 +196,7 @@ impl<'a> Episodes<'a> {
         let took = began.elapsed();
         let (seconds, verdict, folder) = (
             took.as_secs_f64(),
-            report.verdict.word(),
+            report.verdict().word(),
             report.folder.display(),
         );
         run::print_text(
@@ -220,9 +220,14 @@ impl<'a> Episodes<'a> {
             conclusion.add_to(junit);
         }
         Ok(Report {
-            verdict: conclusion.verdict,
-            message: conclusion.message,
+            conclusion: conclusion
+                .message
+                .map(|message| {
+                    mvm_verdict::Evidence::of_released(conclusion.verdict, message).conclusion()
+                })
+                .unwrap_or_default(),
             folder: worst.directory.clone(),
+            ..Report::default()
         })
     }
 }

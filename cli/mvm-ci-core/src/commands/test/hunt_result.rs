@@ -9,9 +9,9 @@ use std::{
 
 use mvm_lab_core::{
     container::images::read_digests, event::milliseconds, run_folder::shell_line, runner::Report,
-    verdict::Verdict,
 };
 use mvm_property::{Properties, Status};
+use mvm_verdict::Verdict;
 use mvm_workload_core::{
     coverage::Coverage,
     hunt::Hunt,
@@ -92,10 +92,10 @@ impl HuntResult {
         self.images
             .extend(read_digests(&report.folder).unwrap_or_default());
 
-        let message = report.message.as_deref().unwrap_or_default();
+        let message = report.conclusion.message().unwrap_or_default();
         let mut explanation = excerpt(&details.explanation, &details.findings, usize::MAX);
         explanation.retain(|line| {
-            report.verdict == Verdict::Failed
+            report.verdict() == Verdict::Failed
                 && !message.lines().any(|shown| shown.trim() == line.trim())
         });
         let properties = read_properties(&report.folder);
@@ -104,11 +104,11 @@ impl HuntResult {
             .flat_map(|table| table.with_status(Status::KnownFailure))
             .map(|property| property.name.clone())
             .collect();
-        self.interrupted |= report.verdict == Verdict::Interrupted;
+        self.interrupted |= report.verdict() == Verdict::Interrupted;
         self.episodes.push(Episode {
             number,
-            verdict: report.verdict,
-            message: report.message,
+            verdict: report.verdict(),
+            message: report.conclusion.message(),
             duration_ms: milliseconds(took),
             directory: report.folder,
             explanation,

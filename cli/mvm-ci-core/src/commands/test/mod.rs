@@ -18,10 +18,10 @@ mod unnamed;
 use std::{collections::BTreeMap, path::Path, process::ExitCode, sync::Arc};
 
 use mvm_lab_core::{
-    interrupts::Interrupts, report::Junit, runner::RunError, scenario::Scenario, seed::Seed,
-    verdict::Verdict, warm,
+    interrupts::Interrupts, report::Junit, runner::RunError, scenario::Scenario, seed::Seed, warm,
 };
 use mvm_text::quoted;
+use mvm_verdict::Verdict;
 use mvm_workload_core::spec::Source;
 
 pub(super) use self::merge::merge;
@@ -315,7 +315,7 @@ fn summarize(arguments: &TestArgs, done: &[RunResult], planned: usize) -> Comman
     for done in sorted {
         let tail = match &done.report {
             Err(error) => format!("  {error}"),
-            Ok(report) if report.verdict == Verdict::Passed => String::new(),
+            Ok(report) if report.verdict() == Verdict::Passed => String::new(),
             Ok(report) => format!("  {}", report.folder.display()),
         };
         lines += &format!(

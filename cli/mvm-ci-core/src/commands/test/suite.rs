@@ -19,10 +19,10 @@ use mvm_lab_core::{
     runner::{self, KeepRunning, Report, RunOptions},
     scenario::Scenario,
     seed::Seed,
-    verdict::Verdict,
 };
 use mvm_machine_core::{cache::Cache, host::memory_available_bytes, pool::Pool};
 use mvm_topology::{Container, Topology};
+use mvm_verdict::Verdict;
 
 use super::{
     super::{deterministic, run, workload::Test},
@@ -56,12 +56,12 @@ impl RunResult {
     pub(super) fn verdict(&self) -> Verdict {
         self.report
             .as_ref()
-            .map_or(Verdict::Unknown, |report| report.verdict)
+            .map_or(Verdict::Unknown, |report| report.verdict())
     }
 
     pub(super) fn exit_code(&self) -> u8 {
         match &self.report {
-            Ok(report) => report.verdict.exit_code(),
+            Ok(report) => report.verdict().exit_code(),
             Err(error) => error.exit_code(),
         }
     }
@@ -176,7 +176,7 @@ impl Suite<'_> {
             && let Err(error) = shard.end(at, report.as_ref().err().map(ToString::to_string))
             && report
                 .as_ref()
-                .is_ok_and(|report| report.verdict != Verdict::Failed)
+                .is_ok_and(|report| report.verdict() != Verdict::Failed)
         {
             report = Err(StartError::new(error));
         }

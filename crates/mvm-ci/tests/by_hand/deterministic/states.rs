@@ -6,9 +6,9 @@ use mvm_lab_core::{
     runner::RunOptions,
     seed::Seed,
     simulation::{self, Change, Moment, Plan, SavedStates},
-    verdict::Verdict,
 };
 use mvm_script::ScriptTest;
+use mvm_verdict::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -31,7 +31,7 @@ async fn run(test: &Test, states: Option<&SavedStates>, at_ms: u64, seed: Option
         ..Plan::default()
     };
     let report = simulation::run(scenario, options, plan).await.unwrap();
-    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
     serde_json::from_slice(&fs::read(report.folder.join(simulation::RECORD)).unwrap()).unwrap()
 }
 

@@ -1,9 +1,7 @@
 //! The messages and verdicts of scripts that fail.
 
-use mvm_lab_core::{
-    event::{Event, StepOutcome},
-    verdict::Verdict,
-};
+use mvm_lab_core::event::{Event, StepOutcome};
+use mvm_verdict::Verdict;
 
 use super::{run_text, run_texts};
 
@@ -13,7 +11,7 @@ fn a_failed_assertion_shows_the_lines_of_the_script_alone() {
         "fails",
         "def look():\n    one.succeed('echo seen; echo why >&2; exit 3')\n\nwith subtest('a look'):\n    look()\n",
     );
-    assert_eq!(result.report.verdict, Verdict::Failed);
+    assert_eq!(result.report.verdict(), Verdict::Failed);
     let message = result.report.message.as_deref().unwrap();
     let lines: Vec<&str> = message.lines().collect();
     assert_eq!(lines[0], "Traceback (most recent call last):");
@@ -92,7 +90,7 @@ one.succeed("true")
 "#,
     );
     assert_eq!(
-        result.report.verdict,
+        result.report.verdict(),
         Verdict::Passed,
         "{:?}",
         result.report.message
@@ -128,9 +126,9 @@ fn a_machine_that_does_not_start_is_told_of_though_the_script_goes_on() {
         let report = run_texts(name, &topology, script).report;
         let message = report.message.unwrap_or_default();
         assert!(
-            report.verdict != Verdict::Passed && message.contains(expected),
+            report.verdict() != Verdict::Passed && message.contains(expected),
             "{name}: {:?}: {message}",
-            report.verdict
+            report.verdict()
         );
     }
 }
@@ -164,7 +162,7 @@ command = ["/no/such/program"]
     ] {
         let result = run_texts(name, TOPOLOGY, script);
         let message = result.report.message.unwrap_or_default();
-        assert_eq!(result.report.verdict, verdict, "{name}: {message}");
+        assert_eq!(result.report.verdict(), verdict, "{name}: {message}");
         let is_warning = |event: &Event| matches!(event, Event::Warning { text } if text.contains("machine two did not start"));
         assert!(result.events.iter().any(is_warning), "{name}");
     }
@@ -219,7 +217,8 @@ fn scripts_that_end_by_themselves_come_to_a_verdict() {
     ] {
         let result = run_text(name, text);
         assert_eq!(
-            result.report.verdict, verdict,
+            result.report.verdict(),
+            verdict,
             "{name}: {:?}",
             result.report.message
         );

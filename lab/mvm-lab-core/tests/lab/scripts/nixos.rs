@@ -5,9 +5,9 @@ use std::path::Path;
 use mvm_lab_core::{
     event::{Event, StepOutcome},
     runner::Report,
-    verdict::Verdict,
 };
 use mvm_script::ScriptTest;
+use mvm_verdict::Verdict;
 
 use super::{folder, run, run_texts};
 
@@ -33,21 +33,21 @@ node.start()
 node.wait_until_succeeds("[ $(wc -l < /var/lib/starts) = 2 ]", timeout=180)
 "#;
     let report = run_texts("debian-unit", topology, script).report;
-    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
 }
 
 #[test]
 fn a_released_script_passes_unchanged() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released/script");
     let report = run(ScriptTest::load(&script).unwrap()).report;
-    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
 }
 
 #[test]
 fn every_name_means_what_it_does_in_the_nixos_test_driver() {
     let result = run(ScriptTest::load(&folder().join("names.toml")).unwrap());
     assert_eq!(
-        result.report.verdict,
+        result.report.verdict(),
         Verdict::Passed,
         "{:?}",
         result.report.message
@@ -162,5 +162,5 @@ for end in [one.crash, one.shutdown]:
 #[test]
 fn units_consoles_and_users_of_debian_are_those_that_scripts_expect() {
     let report = run(ScriptTest::load(&folder().join("debian.toml")).unwrap()).report;
-    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mvm_lab_core::verdict::Verdict;
+use mvm_verdict::Verdict;
 
 use super::{run_text, run_texts};
 
@@ -87,7 +87,7 @@ for thread in threads:
 "#,
     );
     let report = result.report;
-    assert_eq!(report.verdict, Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn an_error_of_a_thread_is_told_with_the_lines_of_the_script() {
         "threads",
         "import threading\nwatch = threading.Thread(target=lambda: one.succeed('exit 3'), name='watch')\nwatch.start()\nwatch.join()\n",
     );
-    assert_eq!(result.report.verdict, Verdict::Passed);
+    assert_eq!(result.report.verdict(), Verdict::Passed);
     let warnings = result.warnings();
     let [warning] = &warnings[..] else {
         panic!("{warnings:?}");

@@ -13,10 +13,10 @@ use mvm_lab_core::{
     report::Junit,
     run_folder::shell_line,
     seed::Seed,
-    verdict::Verdict,
 };
 use mvm_report::REPORT;
 use mvm_text::{counted, quoted};
+use mvm_verdict::Verdict;
 use serde_json::{Value, json};
 
 use self::shards::{Shards, counted_attempt};

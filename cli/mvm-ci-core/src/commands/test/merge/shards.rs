@@ -6,8 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_lab_core::{runs_directory::SHARD_FILE, verdict::Verdict};
+use mvm_lab_core::runs_directory::SHARD_FILE;
 use mvm_text::{listed, quoted};
+use mvm_verdict::Verdict;
 
 use super::super::{
     hunt_result::{Episode, HuntResult},

@@ -7,8 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_lab_core::{run_folder::shell_line, runs_directory::SHARD_FILE, verdict::Verdict};
+use mvm_lab_core::{run_folder::shell_line, runs_directory::SHARD_FILE};
 use mvm_text::{listed, quoted};
+use mvm_verdict::Verdict;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -1,9 +1,9 @@
 //! The verdicts of a run and their exit codes.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The overall result of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// Every step succeeded.

@@ -1,0 +1,1 @@
+//! Loads tests, and adds up the episodes of hunts.
