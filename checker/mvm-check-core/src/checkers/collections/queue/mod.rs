@@ -146,6 +146,7 @@ impl<'a> Summary<'a> {
         ] {
             tally.doubt(analysis, |_| reason.to_owned());
         }
+        analysis.excused_elements = self.excused;
         if self.excused > 0 {
             analysis.note(format!(
                 "{} never delivered, but may have been taken by dequeues of unknown outcome",
