@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::chain::{self, Chain};
+use crate::ext4::ends_within_atomic_block;
 use crate::layer::{Layer, LayerError};
 use crate::power::Choice;
 use crate::presence::GRAIN_BYTES;
@@ -141,6 +142,7 @@ impl Disk {
     /// If the choice is not one of this disk's present writes, or the host cannot store the new disk.
     pub fn fork_with(&mut self, choice: &Choice) -> Result<Disk, LayerError> {
         self.check_choice(choice)?;
+        let choice = &self.sparing_ext4(choice);
         self.freeze()?;
         let mut fork = Disk::new(self.chain.clone(), &self.folder)?;
         apply(&mut fork.top, &self.chain, &self.volatile, choice).map_err(self.failed())?;
@@ -154,6 +156,7 @@ impl Disk {
     /// If the choice is not one of this disk's present writes, or the host cannot store them.
     pub fn lose_power(&mut self, choice: &Choice) -> Result<(), LayerError> {
         self.check_choice(choice)?;
+        let choice = &self.sparing_ext4(choice);
         apply(&mut self.top, &self.chain, &self.volatile, choice).map_err(self.failed())?;
         self.volatile.clear();
         Ok(())
@@ -162,6 +165,25 @@ impl Disk {
     /// How much data is volatile.
     pub fn volatile_bytes(&self) -> u64 {
         self.volatile.bytes()
+    }
+
+    /// Returns a valid `choice` with those writes made whole whose tear ext4 would not survive.
+    pub(crate) fn sparing_ext4(&self, choice: &Choice) -> Choice {
+        let mut choice = choice.clone();
+        for kept in &mut choice.survivors {
+            let Some(write) = self.volatile.find(kept.id) else {
+                continue;
+            };
+            let WriteSummary { offset, length, .. } = write.summary;
+            let is_fatal = |border| {
+                let head = write.data(offset..border);
+                border < offset + length && head.is_some_and(ends_within_atomic_block)
+            };
+            if is_fatal(kept.offset) || is_fatal(kept.offset + kept.length) {
+                (kept.offset, kept.length) = (offset, length);
+            }
+        }
+        choice
     }
 
     /// An empty buffer for the data of a write, with room for exactly that many bytes.

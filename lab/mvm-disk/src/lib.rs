@@ -54,6 +54,8 @@
 //!
 //! - After a cut, no answer leaves a disk. Disks that are cut together are cut between the same two requests.
 //! - A write that was answered before a flush was sent, and the flush answered, is never lost; except by a lying flush.
+//! - No power loss tears the superblock of ext4 or a control block of its journal. If a [`Choice`]
+//!   would, that write survives whole.
 //! - Sealed layers never change.
 //! - Memory is bounded per disk, whatever a client sends: the volatile writes, sixteen waiting requests, one write on
 //!   its way, its answers, and a few spare buffers.
@@ -69,6 +71,7 @@
 mod chain;
 mod chance;
 mod disk;
+mod ext4;
 mod faults;
 mod handshake;
 mod layer;

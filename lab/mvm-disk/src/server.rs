@@ -374,7 +374,7 @@ fn check_free(served: &Served) -> Result<(), ServerError> {
 fn lose_power(served: &mut Served, mode: PowerLoss, seed: u64) -> Result<Cut, ServerError> {
     let seed = seed ^ u64::from(crc32fast::hash(served.name.as_bytes())) << 32;
     let writes = served.disk.writes();
-    let choice = choose(seed, mode, &writes);
+    let choice = served.disk.sparing_ext4(&choose(seed, mode, &writes));
     served.disk.lose_power(&choice)?;
     let cut = Cut {
         disk: served.name.clone(),

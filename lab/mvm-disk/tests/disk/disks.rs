@@ -212,3 +212,39 @@ fn what_does_not_fit_is_refused() {
         Err(LayerError::OtherSize { .. })
     ));
 }
+
+/// Returns the offsets within a write at which power losses tear it. `data` has no byte 0 at the
+/// end of a sector.
+fn tears(offset: u64, data: &[u8]) -> Vec<usize> {
+    let folder = tempfile::tempdir().unwrap();
+    let mut borders = std::collections::BTreeSet::new();
+    for seed in 0..200 {
+        let mut disk = Disk::new(Chain::empty(SIZE as u64), folder.path()).unwrap();
+        disk.write(offset, data.to_vec()).unwrap();
+        let choice = choose(seed, PowerLoss::Draw, &disk.writes());
+        let fork = disk.fork_with(&choice).unwrap();
+        disk.lose_power(&choice).unwrap();
+        let left = content(&disk);
+        assert!(left == content(&fork));
+        let left = &left[offset as usize..];
+        let all = (512..data.len()).step_by(512);
+        borders.extend(all.filter(|border| left[border - 1] != left[border + 511]));
+    }
+    Vec::from_iter(borders)
+}
+
+#[test]
+fn a_power_loss_tears_data_but_no_block_that_ext4_needs_whole() {
+    let data = [7; 4096];
+    assert_eq!(tears(0, &data), [512, 1024, 1536, 2048, 2560, 3072, 3584]);
+    let (mut first, mut commit) = (data, data);
+    first[0x400..0x450].fill(0);
+    (first[0x438], first[0x439], first[0x44c]) = (0x53, 0xef, 1);
+    commit[..8].copy_from_slice(&[0xc0, 0x3b, 0x39, 0x98, 0, 0, 0, 2]);
+    // The second is a partition. Small file systems have blocks of 1 KiB.
+    for start in [0, 63 * 512] {
+        assert_eq!(tears(start, &first), [512, 1024, 2048, 2560, 3072, 3584]);
+        assert!(tears(start + 1024, &first[1024..2048]).is_empty());
+        assert!(tears(start + 8192, &commit).is_empty());
+    }
+}
