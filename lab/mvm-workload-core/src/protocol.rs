@@ -17,6 +17,11 @@ pub(crate) const OPEN: &str = "open";
 pub(crate) const SETUP: &str = "setup";
 /// Succeeds once the server of the client's machine has what `setup` created, and replicates.
 pub(crate) const READY: &str = "ready";
+/// Has a built-in client write something that no workload sees, and return its key.
+pub(crate) const WRITE_MARKER: &str = "write-marker";
+/// Returns whether the server of a built-in client's machine has that marker; null if clients would
+/// send no write there.
+pub(crate) const FIND_MARKER: &str = "find-marker";
 /// Requests the current leader. One client may get it at any time.
 pub(crate) const LEADER: &str = "leader";
 /// Requests the operations and member steps that a client declares.

@@ -66,6 +66,15 @@ impl Cluster {
         client.expect_error(&on("k0", "write", 1), "unauthorized");
     }
 
+    /// Writes a marker with the client of `n1`, and returns what each machine's client finds.
+    pub(crate) fn marker_results(&self, kind: &str) -> Value {
+        let marker = self.set_up(kind).until_ok(&call("write-marker", ()));
+        let find = on(marker, "find-marker", ());
+        (0..self.addresses.len())
+            .map(|number| self.open(kind, number).until_ok(&find))
+            .collect()
+    }
+
     fn opening(&self, kind: &str, number: usize) -> Value {
         let name = |index: usize| format!("n{}", index + 1);
         let nodes = self.addresses.iter().enumerate();

@@ -172,3 +172,11 @@ fn has_led(server: &Server) -> bool {
     let log = std::fs::read_to_string(server.folder.path().join("log"));
     log.unwrap().contains("became leader at term")
 }
+
+#[test]
+fn a_marker_stays_within_its_cluster() {
+    let Some(mut servers) = start(2) else { return };
+    servers.extend(start(1).unwrap());
+    let found = Cluster::new("etcd", &servers).marker_results("register");
+    assert_eq!(found, json!([true, true, false]));
+}

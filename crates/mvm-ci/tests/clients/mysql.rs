@@ -7,6 +7,7 @@ use std::{
 };
 
 use rustix::process::Signal;
+use serde_json::json;
 
 use crate::{
     client::{Cluster, call, ok, on},
@@ -164,14 +165,56 @@ fn a_writable_replica_gets_changes_only_after_its_promotion() {
     client.until_ok(&ready);
 
     sql(primary, "set global read_only = 1");
-    // The server lets root write all the same.
-    assert_eq!(client.ask(&on("k1", "write", 8))["type"], "info");
-    client.expect_error(&read, "could not connect: found no primary");
+    // The server would let root write all the same.
+    client.expect_error(&on("k1", "write", 8), "the server is no longer a primary");
+    // As for a backup.
     sql(replica, "stop slave");
+    client.expect_error(&read, "could not connect: found no primary");
+    sql(replica, "set global read_only = 0");
     client.until(&call("leader", ()), "n1");
     client.succeed(&on("k1", "write", 9));
     client.expect(&read, &ok(9));
     assert_eq!(client.node, "n1");
+    sql(replica, "start slave");
+    client.expect_error(&read, "the server is no longer a primary");
+    sql(replica, "stop slave; reset slave all");
+    client.until(&read, 9);
+}
+
+#[test]
+fn roles_follow_named_and_mutual_sources() {
+    let Some(first) = start(&["--log-bin=binlog"]) else {
+        return;
+    };
+    let mut second = start(&["--log-bin=binlog"]).unwrap();
+    let follow = |replica: &Server, source: &Server| {
+        sql(source, "do 1");
+        let source = format!("master_host='127.0.0.1', master_port={}", source.port);
+        sql(
+            replica,
+            &format!("change master 'a' to {source}, master_user='root'; start slave 'a'"),
+        );
+    };
+    let cluster = Cluster::new("mysql", [&first, &second]);
+    Cluster::new("mysql", [&second]).set_up("register");
+    let find = on("k-marker-1", "find-marker", ());
+    cluster.open("register", 0).until(&find, false);
+    follow(&first, &second);
+    assert_eq!(cluster.marker_results("register"), json!([null, true]));
+    cluster.open("register", 0).until_ok(&call("ready", ()));
+
+    follow(&second, &first);
+    let open = || cluster.open("register", 0);
+    let mut client = open();
+    let reopen = || {
+        client = open();
+        client.node.clone()
+    };
+    wait_for("a client of n1", reopen, |node| node == "n1");
+    second.kill();
+    for value in 0..5 {
+        client.until_ok(&on("k1", "write", value));
+    }
 }
 
 #[test]

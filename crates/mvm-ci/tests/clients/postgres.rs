@@ -226,6 +226,10 @@ fn the_primary_is_the_server_of_the_newest_timeline() {
     client.succeed(&on("k1", "write", 8));
     client.expect(&read, &ok(8));
     local.expect(&read, &ok(7));
+    let ready = call("ready", ());
+    local.succeed(&ready);
+    let mut deposed = cluster().open("register", 1);
+    deposed.expect_error(&ready, "n2 has not replicated");
 }
 
 /// Runs a statement as the superuser, once the server has started.
@@ -279,4 +283,31 @@ fn a_plain_user_logs_in_and_sees_whether_a_standby_replicates() {
     let delayed = postgres.start(Some(&primary), &["recovery_min_apply_delay=1h"]);
     let mut client = Cluster::new("postgres", [&delayed, &primary]).set_up("register");
     client.until_ok(&call("ready", ()));
+}
+
+#[test]
+fn a_logical_subscriber_gets_changes_only_after_its_promotion() {
+    let Some(postgres) = Installation::new() else {
+        return;
+    };
+    let servers = [(); 2].map(|()| postgres.start(None, &["wal_level=logical"]));
+    let [subscriber, publisher] = &servers;
+    for server in &servers {
+        Cluster::new("postgres", [server]).set_up("register");
+    }
+    let cluster = Cluster::new("postgres", &servers);
+    let found = cluster.marker_results("register");
+    assert_ne!(found[0], found[1]);
+    let (mut client, write) = (cluster.set_up("register"), on("k1", "write", 7));
+    sql(publisher, "create publication p for all tables");
+    let source = format!("host=127.0.0.1 port={} user=postgres", publisher.port);
+    sql(
+        subscriber,
+        &format!("create subscription s connection '{source}' publication p"),
+    );
+    client.until_ok(&write);
+    assert_eq!(client.node, "n2");
+    client.until_ok(&call("ready", ()));
+    sql(subscriber, "drop subscription s");
+    client.until(&call("leader", ()), "n1");
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use rustix::process::Signal;
+use serde_json::json;
 
 use crate::{
     client::{Cluster, PROGRAM, call},
@@ -36,4 +37,16 @@ fn a_member_is_replaced_and_the_leadership_moves() {
     let mut new = members::replace_first(&cluster, &mut servers[0], "store");
     new.until(&call("dequeue", ()), 7);
     members::transfer_leadership(&cluster);
+}
+
+#[test]
+fn a_marker_stays_within_its_cluster_and_is_no_element() {
+    let (servers, others) = (start(), start());
+    let cluster = Cluster::new("queue", [&servers[0], &servers[1], &others[2]]);
+    for _ in 0..2 {
+        assert_eq!(cluster.marker_results("queue"), json!([true, true, false]));
+    }
+    cluster
+        .open("queue", 0)
+        .until(&call("drain", ()), json!([]));
 }

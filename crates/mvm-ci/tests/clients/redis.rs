@@ -174,3 +174,31 @@ fn a_replica_is_ready_when_it_replicates() {
     order(&master, "CONFIG SET repl-diskless-sync-delay 0");
     client.until_ok(&call("ready", ()));
 }
+
+#[test]
+fn an_unrelated_master_and_its_replica_lack_the_markers() {
+    let Some([other, replica]) = start_pair() else {
+        return;
+    };
+    let master = start().unwrap();
+    let found = Cluster::new("redis", [&master, &other, &replica]).marker_results("register");
+    // A slow server may lose the tie between the masters.
+    assert!(
+        [json!([true, false, null]), json!([false, true, null])].contains(&found),
+        "{found}"
+    );
+    let mut client = Cluster::new("redis", [&replica, &master]).set_up("register");
+    client.expect_error(&call("ready", ()), "n1 has not replicated");
+}
+
+#[test]
+fn a_master_that_became_a_writable_replica_gets_no_change_and_is_ready() {
+    let Some(servers) = start_pair() else { return };
+    let [old, new] = &servers;
+    let mut client = Cluster::new("redis", &servers).set_up("register");
+    order(old, "CONFIG SET replica-read-only no");
+    order(new, "REPLICAOF NO ONE");
+    order(old, &format!("REPLICAOF 127.0.0.1 {}", new.port));
+    assert_eq!(client.ask(&on("k1", "write", 8))["type"], "fail");
+    client.until_ok(&call("ready", ()));
+}

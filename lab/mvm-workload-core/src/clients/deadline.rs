@@ -40,7 +40,9 @@ impl Deadline {
     /// The deadline of an operation that begins now.
     pub(super) fn of(call: &Call) -> Deadline {
         match call.f.as_str() {
-            protocol::OPEN | protocol::SETUP => Deadline::after(SETUP_TIMEOUT),
+            protocol::OPEN | protocol::SETUP | protocol::WRITE_MARKER | protocol::FIND_MARKER => {
+                Deadline::after(SETUP_TIMEOUT)
+            }
             "drain" => Deadline {
                 step: SETUP_TIMEOUT,
                 ..Deadline::after(DRAIN_TIMEOUT)

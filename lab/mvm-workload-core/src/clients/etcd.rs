@@ -17,11 +17,11 @@ use serde_json::{Map, Value, json};
 
 use self::{gateway::Gateway, stream::Streams};
 use super::{
-    Client, ClientError,
+    Client, ClientError, MARKER_POLL_INTERVAL,
     deadline::Deadline,
     done_if,
     leader_finder::{ClusterView, Leader, LeaderFinder, LeaderProbe, PROBE_TIMEOUT},
-    or_initial, text,
+    new_marker, not_replicated, or_initial, text,
 };
 use crate::{
     generator::BALANCE,
@@ -29,6 +29,8 @@ use crate::{
 };
 
 const STATUS_PATH: &str = "/v3/maintenance/status";
+/// A part of the error with which a learner refuses all but local reads.
+const LEARNER_ERROR: &str = "rpc not supported for learner";
 /// The lease of a lock, after which a lost holder no longer blocks others.
 const LOCK_SECONDS: u32 = 10;
 
@@ -82,6 +84,10 @@ impl Client for Etcd {
             }
             protocol::SETUP => self.set_up().await,
             protocol::READY => self.ready().await,
+            protocol::WRITE_MARKER => write_marker(&mut self.gateway, deadline)
+                .await
+                .map(Answer::ok),
+            protocol::FIND_MARKER => Ok(Answer::ok(self.has_committed(key).await?.into())),
             protocol::LEADER => Ok(Answer::ok(json!(self.leader_finder.leader().await))),
             protocol::FAULTS => Ok(Answer::ok(faults::declared())),
             protocol::STEP => self.step(key, &call.value).await,
@@ -163,6 +169,14 @@ impl LeaderProbe for StatusProbe {
     }
 }
 
+/// Returns the marker's key, which is outside of all sets and streams.
+async fn write_marker(gateway: &mut Gateway, deadline: Deadline) -> Result<Value, ClientError> {
+    let key = new_marker().key;
+    let body = json!({ "key": encoded(text(&key)) });
+    gateway.ask("/v3/kv/put", &body, deadline).await?;
+    Ok(key)
+}
+
 fn is_missing(key: &str) -> Value {
     json!({ "key": encoded(key), "target": "CREATE", "createRevision": "0" })
 }
@@ -176,10 +190,30 @@ impl Etcd {
         self.gateway.ask(path, body, self.deadline).await
     }
 
-    /// A member serves a linearizable read when it has applied all that was committed.
+    /// Whether a linearizable read finds a key; `None` at a learner.
+    async fn has_committed(&mut self, key: &str) -> Result<Option<bool>, ClientError> {
+        match self
+            .ask("/v3/kv/range", &json!({ "key": encoded(key) }))
+            .await
+        {
+            Err(ClientError::Unknown(why)) if why.contains(LEARNER_ERROR) => Ok(None),
+            body => Ok(Some(body?["kvs"].get(0).is_some())),
+        }
+    }
+
+    /// A voter serves a linearizable read when it has applied all that was committed. A learner
+    /// must get a new write of the leader.
     async fn ready(&mut self) -> Result<Answer, ClientError> {
-        self.ask("/v3/kv/range", &json!({ "key": encoded("k0") }))
-            .await?;
+        if self.has_committed("k0").await?.is_none() {
+            let (_, mut leader) = self.leader_finder.connect_to_leader().await?;
+            let marker = write_marker(&mut leader.0, self.deadline).await?;
+            while self.fetch(text(&marker)).await?.is_null() {
+                self.deadline.sleep(MARKER_POLL_INTERVAL).await;
+                if self.deadline.has_passed() {
+                    return Ok(not_replicated(&self.config));
+                }
+            }
+        }
         Ok(Answer::ok(Value::Null))
     }
 

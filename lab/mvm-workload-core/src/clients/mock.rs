@@ -71,6 +71,7 @@ pub(super) struct Mock {
 
 impl Mock {
     /// The script gets the path and the body of a request, and returns the body of the response.
+    /// One that begins with the key `error` gets the status 503.
     pub(super) async fn http(
         mut script: impl FnMut(&str, Value) -> Reply + Send + 'static,
     ) -> Mock {
@@ -78,7 +79,15 @@ impl Mock {
             let (path, body) = request.split_once(' ').unwrap();
             match script(path, serde_json::from_str(body).unwrap_or_default()) {
                 Reply::With(body) => {
-                    let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len());
+                    let status = if body.starts_with(br#"{"error""#) {
+                        "503 Unavailable"
+                    } else {
+                        "200 OK"
+                    };
+                    let head = format!(
+                        "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n",
+                        body.len()
+                    );
                     Reply::With([head.into_bytes(), body].concat())
                 }
                 other => other,

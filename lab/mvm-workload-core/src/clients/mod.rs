@@ -38,6 +38,11 @@ const NO_HOT_STANDBY: &str = "hot_standby is off";
 const LOGIN_GRACE: Duration = Duration::from_secs(5);
 const LOGIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The pause between two reads of a marker at a replica.
+const MARKER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The error of an operation during which its server became a replica.
+const DEMOTED: &str = "the server is no longer a primary";
+
 /// Returns whether a client supports `store` and `fetch`.
 pub(crate) fn has_records(name: &str) -> bool {
     name != "queue"
@@ -144,9 +149,27 @@ fn is_read(call: &Call) -> bool {
     is_single_read(call) || call.f == "txn" && parts.all(|part| part[0] == "r")
 }
 
-/// The response to `ready` if the server of the client's machine does not let it in. The topology's
-/// user may still have to be replicated. Without one, the replica is closed to clients, and nothing
-/// can be known.
+/// Returns the write of a new marker: a checkpoint has those of earlier calls. Its key begins as
+/// those of workloads do, for a user that may write only those.
+fn new_marker() -> Call {
+    Call {
+        f: "write".to_owned(),
+        key: format!("k-marker-{}", fastrand::u64(..)).into(),
+        value: 1.into(),
+    }
+}
+
+/// The response to `ready` if a marker has not arrived.
+fn not_replicated(config: &ClientConfig) -> Answer {
+    Answer::fail(format!(
+        "{} has not replicated a write of the primary",
+        config.node
+    ))
+}
+
+/// The response to `ready` and `find-marker` if the server of the client's machine does not let it
+/// in. The topology's user may still have to be replicated. Without one, the replica is closed to
+/// clients, and nothing can be known.
 fn ready_without_login(config: &ClientConfig, error: ClientError) -> Result<Answer, ClientError> {
     let has_login = config.user.is_some() || config.password.is_some() || config.database.is_some();
     if matches!(&error, ClientError::Unauthorized(why) if !has_login || why == NO_HOT_STANDBY) {

@@ -1,9 +1,13 @@
 //! The roles, errors and dialect of MySQL and MariaDB. The operations are in [`sql`](super::sql),
 //! and the protocol is in [`wire`].
 
+mod sources;
 mod wire;
 
-use self::wire::{Table, Wire, WireError};
+use self::{
+    sources::Source,
+    wire::{Table, Wire, WireError},
+};
 use super::{
     ClientError,
     leader_finder::{ClusterView, Leader, LeaderProbe},
@@ -14,8 +18,17 @@ use crate::protocol::ClientConfig;
 // The present and the former spelling of each statement. Servers know one or both.
 const SOURCES: &[&str] = &["show replica status", "show slave status"];
 const REPLICAS: &[&str] = &["show replicas", "show slave hosts"];
+/// Only the first includes sources that have a name.
+const MARIADB_SOURCES: &[&str] = &["show all slaves status", "show slave status"];
+/// In MariaDB and in MySQL, these have a row if a statement has set `read_only` since the start.
+const READ_ONLY_WAS_SET: &[&str] = &[
+    "select 1 from information_schema.system_variables \
+     where variable_name = 'READ_ONLY' and global_value_origin = 'SQL'",
+    "select 1 from performance_schema.variables_info \
+     where variable_name = 'read_only' and variable_source = 'DYNAMIC'",
+];
 const MODES: &str = "show global variables where variable_name in \
-    ('wsrep_on', 'wsrep_provider', 'group_replication_single_primary_mode')";
+    ('version', 'wsrep_on', 'wsrep_provider', 'group_replication_single_primary_mode')";
 
 pub(super) type Mysql = SqlClient<Connection>;
 
@@ -56,6 +69,11 @@ enum Replication {
 pub(super) struct Connection {
     wire: Wire,
     replication: Replication,
+    is_mariadb: bool,
+    /// Whether the workload has no other server.
+    is_alone: bool,
+    /// The id of a source that replicated from this server in turn, at the last check.
+    peer: Option<String>,
     /// The quoted name of the database.
     database: String,
     /// The database is selected on first use, since `setup` may have to create it.
@@ -72,8 +90,12 @@ impl LeaderProbe for Connection {
         let mut wire = Wire::connect(address, user, password).await?;
         // With another default of the server, single statements would never be committed.
         wire.query("set autocommit = 1").await?;
+        let modes = show(&mut wire, &[MODES]).await?;
         Ok(Connection {
-            replication: replication(&show(&mut wire, &[MODES]).await?),
+            replication: replication(&modes),
+            is_mariadb: modes.column(&["Value"]).concat().contains("MariaDB"),
+            is_alone: config.nodes.len() == 1,
+            peer: None,
             wire,
             database: format!("`{}`", database.replace('`', "``")),
             is_selected: false,
@@ -111,35 +133,56 @@ impl Connection {
         if self.replication != Replication::SinglePrimary {
             return Ok(view(Some(Leader::OneOfMany), 1));
         }
-        let sources = show(&mut self.wire, SOURCES).await?;
-        if sources.columns.is_empty() {
+        let Some(sources) = self.sources().await? else {
             let id = self.wire.query("select @@global.server_id").await?;
             let id = id.result.first().unwrap_or_default().to_owned();
             return Ok(view(Some(Leader::Presumed(id)), 1));
-        }
-        if sources.result.rows.is_empty() {
+        };
+        if sources.is_empty() {
             return Ok(view(Some(Leader::Itself), 1));
         }
-        // Replicas are writable by default. One counts as a primary only if its replication was
-        // stopped, or if its source replicates from it in turn.
-        let threads = [
-            sources.column(&["Replica_IO_Running", "Slave_IO_Running"]),
-            sources.column(&["Replica_SQL_Running", "Slave_SQL_Running"]),
-        ];
-        let errors = [
-            sources.column(&["Last_IO_Errno"]),
-            sources.column(&["Last_SQL_Errno"]),
-        ];
-        let is_promoted = threads.concat().iter().all(|state| *state == "No")
-            && errors.concat().iter().all(|code| *code == "0");
+        let is_primary = self.is_mutual(&sources).await? || self.is_promoted(&sources).await?;
+        Ok(view(is_primary.then_some(Leader::Itself), 0))
+    }
+
+    /// Returns `None` if the user may not see them.
+    async fn sources(&mut self) -> Result<Option<Vec<Source>>, ClientError> {
+        let spellings = if self.is_mariadb {
+            MARIADB_SOURCES
+        } else {
+            SOURCES
+        };
+        let status = show(&mut self.wire, spellings).await?;
+        Ok((!status.columns.is_empty()).then(|| Source::all_in(&status)))
+    }
+
+    /// Whether a source replicates from this server in turn, or did until it became unreachable.
+    async fn is_mutual(&mut self, sources: &[Source]) -> Result<bool, ClientError> {
         let replicas = show(&mut self.wire, REPLICAS).await?;
         let replicas = replicas.column(&["Server_Id"]);
-        let sources = sources.column(&["Source_Server_Id", "Master_Server_Id"]);
-        let is_mutual = sources.iter().any(|source| replicas.contains(source));
-        Ok(view(
-            (is_promoted || is_mutual).then_some(Leader::Itself),
-            0,
-        ))
+        let peer = sources.iter().find(|source| {
+            replicas.contains(&source.id.as_str())
+                || source.is_unreachable && self.peer.as_ref() == Some(&source.id)
+        });
+        self.peer = peer.map(|source| source.id.clone());
+        Ok(self.peer.is_some())
+    }
+
+    /// Replicas are writable by default, and a backup also stops replication. So a promotion that
+    /// keeps the source shows only in that the server was made writable on purpose.
+    async fn is_promoted(&mut self, sources: &[Source]) -> Result<bool, ClientError> {
+        if sources
+            .iter()
+            .any(|source| !source.is_stopped || source.is_broken)
+        {
+            return Ok(false);
+        }
+        Ok(self.is_alone
+            || !show(&mut self.wire, READ_ONLY_WAS_SET)
+                .await?
+                .result
+                .rows
+                .is_empty())
     }
 
     async fn is_read_only(&mut self) -> Result<bool, ClientError> {
@@ -159,8 +202,8 @@ impl Connection {
 /// Runs the first of these statements that the server has and allows. Without one, the result is
 /// empty.
 async fn show(wire: &mut Wire, spellings: &[&str]) -> Result<Table, WireError> {
-    // Bad syntax, a proxy's general error, a missing privilege, a missing feature.
-    const UNAVAILABLE: [u16; 4] = [1064, 1105, 1227, 1235];
+    // Bad syntax, a proxy's general error, a missing table, privilege or feature.
+    const UNAVAILABLE: [u16; 7] = [1064, 1105, 1109, 1146, 1142, 1227, 1235];
     for statement in spellings {
         match wire.query(statement).await {
             Err(WireError::Server { code, .. }) if UNAVAILABLE.contains(&code) => {}
@@ -231,17 +274,28 @@ impl SqlConnection for Connection {
     }
 
     async fn is_demoted(&mut self) -> Result<bool, ClientError> {
+        // Outside a transaction this is cheaper, but a proxy may pass it to a replica.
         Ok(self.replication != Replication::Galera
-            && self.is_read_only().await?
+            && self.role().await?.leader.is_none()
             && self.view().await?.leader.is_none())
     }
 
-    async fn is_delayed(&mut self) -> Result<bool, ClientError> {
-        let sources = show(&mut self.wire, SOURCES).await?;
-        Ok(sources
-            .column(&["SQL_Delay"])
+    async fn has_broken_source(&mut self) -> Result<bool, ClientError> {
+        Ok(self
+            .sources()
+            .await?
             .iter()
-            .any(|seconds| *seconds != "0"))
+            .flatten()
+            .any(|source| source.is_broken))
+    }
+
+    async fn is_delayed(&mut self) -> Result<bool, ClientError> {
+        Ok(self
+            .sources()
+            .await?
+            .iter()
+            .flatten()
+            .any(|source| source.is_delayed))
     }
 }
 

@@ -1,5 +1,5 @@
-//! PostgreSQL's connections, errors and dialect. The primary is the server that is not a standby.
-//! The operations are in [`sql`](super::sql).
+//! PostgreSQL's connections, errors and dialect. The primary is the server that is neither a
+//! standby nor a logical subscriber. The operations are in [`sql`](super::sql).
 
 #[cfg(test)]
 mod tests;
@@ -24,6 +24,13 @@ const DELAYED: &str = "select 1 from pg_settings \
     where name = 'recovery_min_apply_delay' and setting <> '0' \
     or name = 'restore_command' and setting <> '' \
     and exists (select 1 from pg_settings where name = 'primary_conninfo' and setting = '')";
+/// Has a row if a table of the workload is the target of a subscription, even a disabled one.
+const SUBSCRIBED: &str = "select 1 from pg_subscription_rel join pg_class c on c.oid = srrelid \
+    where relname in ('registers', 'lists', 'elements', 'accounts', 'ids') \
+    and pg_table_is_visible(c.oid)";
+/// Has a row if a subscriber is set up for replication in both directions, as of version 16.
+const MUTUAL: &str = "select 1 from pg_subscription, pg_publication where suborigin = 'none'";
+const CAN_PUBLISH: &str = "select 1 where current_setting('wal_level') = 'logical'";
 
 pub(super) type Postgres = SqlClient<Connection>;
 
@@ -72,6 +79,10 @@ fn was_rolled_back(code: &str) -> bool {
 
 pub(super) struct Connection {
     client: tokio_postgres::Client,
+    /// Whether the workload has no other server.
+    is_alone: bool,
+    /// Only a publisher can become a replica without a restart.
+    can_publish: Option<bool>,
     /// The server's last warning.
     warning: Arc<Mutex<Option<String>>>,
     /// Dropping this closes the socket, also while a query is running.
@@ -105,13 +116,16 @@ impl LeaderProbe for Connection {
         };
         Ok(Connection {
             client,
+            is_alone: config.nodes.len() == 1,
+            can_publish: None,
             warning,
             _driver: JoinSet::from_iter([driver]),
         })
     }
 
     async fn view(&mut self) -> Result<ClusterView, ClientError> {
-        let is_primary = self.query("select pg_is_in_recovery()").await?.first() == Some("f");
+        let is_primary = self.query("select pg_is_in_recovery()").await?.first() == Some("f")
+            && !self.is_subscriber().await?;
         let timeline = if is_primary {
             // Other systems that speak this protocol have no timelines.
             self.query(TIMELINE).await.unwrap_or_default()
@@ -126,6 +140,23 @@ impl LeaderProbe for Connection {
             leader: is_primary.then_some(Leader::Itself),
             term: term.unwrap_or(0),
         })
+    }
+}
+
+impl Connection {
+    /// A subscriber takes writes, which its publisher never gets.
+    async fn is_subscriber(&mut self) -> Result<bool, ClientError> {
+        Ok(!self.is_alone && self.has_row(SUBSCRIBED).await? && !self.has_row(MUTUAL).await?)
+    }
+
+    /// Older versions, and other systems that speak this protocol, may refuse the query.
+    async fn has_row(&mut self, query: &str) -> Result<bool, ClientError> {
+        let is_row = |message: &_| matches!(message, SimpleQueryMessage::Row(_));
+        match self.client.simple_query(query).await {
+            Ok(messages) => Ok(messages.iter().any(is_row)),
+            Err(error) if error.as_db_error().is_some() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
@@ -178,8 +209,14 @@ impl SqlConnection for Connection {
         self.query(&begin).await.map(drop)
     }
 
+    async fn is_demoted(&mut self) -> Result<bool, ClientError> {
+        if self.can_publish.is_none() {
+            self.can_publish = Some(self.has_row(CAN_PUBLISH).await?);
+        }
+        Ok(self.can_publish == Some(true) && self.is_subscriber().await?)
+    }
+
     async fn is_delayed(&mut self) -> Result<bool, ClientError> {
-        let found = self.query(DELAYED).await;
-        Ok(found.is_ok_and(|found| !found.rows.is_empty()))
+        self.has_row(DELAYED).await
     }
 }

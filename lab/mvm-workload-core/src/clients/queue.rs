@@ -19,6 +19,7 @@ use crate::protocol::{self, Answer, Call, ClientConfig};
 /// A node responds to this without asking the others.
 const HEALTH_PATH: &str = "/health";
 const ELEMENT: &str = "element";
+const MARKER: &str = "workload-marker";
 /// Jobs of workers that are gone are redelivered after their lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The highest limit that nodes accept, so that no job fails because its workers were lost.
@@ -91,6 +92,14 @@ impl Client for Queue {
                 self.ask("/cluster", None).await?;
                 Ok(Answer::ok(Value::Null))
             }
+            protocol::WRITE_MARKER => self.write_marker().await.map(Answer::ok),
+            protocol::FIND_MARKER => {
+                let path = format!("/api/v1/jobs/{}", text(&call.key));
+                match self.http.send(&path, None, deadline).await? {
+                    (status @ (200 | 404), _) => Ok(Answer::ok((status == 200).into())),
+                    (status, _) => Ok(Answer::fail(format!("the node is not ready: {status}"))),
+                }
+            }
             protocol::FAULTS => Ok(Answer::ok(faults::declared())),
             protocol::STEP => self.step(text(&call.key), &call.value).await,
             "enqueue" => {
@@ -126,6 +135,19 @@ impl Queue {
             400..500 | 503 | 507 => Err(ClientError::NotDone(why())),
             _ => Err(ClientError::Unknown(why())),
         }
+    }
+
+    /// Returns the id of a cancelled job. All attempts share one job, since a drain would wait for
+    /// one that an error has left pending.
+    async fn write_marker(&mut self) -> Result<Value, ClientError> {
+        let job = json!({ "kind": MARKER, "payload": {}, "idempotency_key": MARKER });
+        let id = self.ask("/api/v1/jobs", Some(&job)).await?["id"].clone();
+        let path = format!("/api/v1/jobs/{}", text(&id));
+        if self.ask(&path, None).await?["job"]["state"] == "pending" {
+            self.ask(&format!("{path}/cancel"), Some(&json!({})))
+                .await?;
+        }
+        Ok(id)
     }
 
     /// Dequeues an element; `None` if none is ready.

@@ -16,11 +16,11 @@ use redis::{
 use serde_json::{Value, json};
 
 use super::{
-    Client, ClientError,
+    Client, ClientError, DEMOTED, MARKER_POLL_INTERVAL,
     deadline::Deadline,
     done_if, is_local, is_single_read,
     leader_finder::{ClusterView, Leader, LeaderFinder, LeaderProbe, PROBE_TIMEOUT},
-    no_faults, or_initial, ready_without_login, text,
+    new_marker, no_faults, not_replicated, or_initial, ready_without_login, text,
 };
 use crate::protocol::{self, Answer, Call, ClientConfig};
 
@@ -88,19 +88,29 @@ impl Client for Redis {
 
     async fn call(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError> {
         self.node = None;
-        if call.f == protocol::FAULTS {
-            return Ok(no_faults());
+        match call.f.as_str() {
+            protocol::FAULTS => Ok(no_faults()),
+            protocol::READY => self.ready(deadline).await,
+            protocol::WRITE_MARKER => self.write_marker(deadline).await.map(Answer::ok),
+            protocol::FIND_MARKER => {
+                let found = deadline.request(self.find_marker(&call.key)).await;
+                found.or_else(|error| ready_without_login(&self.config, error))
+            }
+            protocol::LEADER if self.sentinels.is_empty() => {
+                Ok(Answer::fail(protocol::UNSUPPORTED))
+            }
+            protocol::LEADER => Ok(Answer::ok(json!(self.sentinels.leader().await))),
+            _ => self.execute(call, deadline).await,
         }
-        if call.f == protocol::READY {
-            return deadline.request(self.ready()).await;
-        }
-        if call.f == protocol::LEADER {
-            return Ok(if self.sentinels.is_empty() {
-                Answer::fail(protocol::UNSUPPORTED)
-            } else {
-                Answer::ok(json!(self.sentinels.leader().await))
-            });
-        }
+    }
+
+    fn node(&self) -> Option<&str> {
+        self.node.as_deref()
+    }
+}
+
+impl Redis {
+    async fn execute(&mut self, call: &Call, deadline: Deadline) -> Result<Answer, ClientError> {
         let is_local = is_local(&self.config, call)
             || call.f == protocol::FETCH && deadline.connect(self.has_local_copy()).await?;
         let (node, mut server) = match self.cached(is_local).take() {
@@ -113,23 +123,27 @@ impl Client for Redis {
         };
         self.node = Some(node.clone());
         server.deadline = deadline;
+        // A master that becomes a replica keeps its connections. It serves reads and the comparison
+        // of a `cas`, and may be configured to take writes.
+        let guards_change = !is_single_read(call) && self.config.nodes.len() > 1;
+        if guards_change {
+            deadline.connect(server.expect_master()).await?;
+        }
         // An error drops the connection.
         let answer = server.execute(call, self.config.kind).await?;
-        if is_single_read(call) && !is_local {
-            // A master that becomes a replica refuses writes, but a client that only reads would
-            // never notice.
+        if guards_change {
+            match server.is_master().await {
+                Ok(true) => {}
+                Ok(false) => return Err(ClientError::unknown(DEMOTED)),
+                Err(_) => return Ok(answer),
+            }
+        } else if is_single_read(call) && !is_local {
             server.expect_master().await?;
         }
         *self.cached(is_local) = Some((node, server));
         Ok(answer)
     }
 
-    fn node(&self) -> Option<&str> {
-        self.node.as_deref()
-    }
-}
-
-impl Redis {
     fn cached(&mut self, is_local: bool) -> &mut Option<(String, RedisConnection)> {
         if is_local {
             &mut self.local
@@ -173,21 +187,58 @@ impl Redis {
         Ok((named.map_or(master, |(name, _)| name.clone()), server))
     }
 
-    /// A replica is ready when it has loaded its master's data, and follows its changes.
-    async fn ready(&self) -> Result<Answer, ClientError> {
-        let mut server = match RedisConnection::connect(&self.config.address, &self.config).await {
+    /// Returns the marker's key.
+    async fn write_marker(&mut self, deadline: Deadline) -> Result<Value, ClientError> {
+        let write = new_marker();
+        self.execute(&write, deadline).await?;
+        Ok(write.key)
+    }
+
+    async fn find_marker(&self, key: &Value) -> Result<Answer, ClientError> {
+        let mut own = RedisConnection::connect(&self.config.address, &self.config).await?;
+        if !own.is_master().await? {
+            return Ok(Answer::ok(Value::Null));
+        }
+        Ok(Answer::ok(own.has(key).await?.into()))
+    }
+
+    /// Each server but the master is ready when it has a new write of the master. A link that is up
+    /// may lead to a deposed master, or to a replica that is cut off.
+    async fn ready(&mut self, deadline: Deadline) -> Result<Answer, ClientError> {
+        let connecting = RedisConnection::connect(&self.config.address, &self.config);
+        let mut own = match deadline.request(connecting).await {
             Ok(server) => server,
             Err(error) => return ready_without_login(&self.config, error),
         };
-        let status = server.ask::<String>(&["INFO", "replication"]).await;
+        own.deadline = deadline;
+        let status = own.ask::<String>(&["INFO", "replication"]).await;
         match status.map_err(as_denial) {
-            Ok(status) if status.contains("master_link_status:down") => Ok(Answer::fail(format!(
-                "{} does not replicate its master",
-                self.config.node
-            ))),
-            Ok(_) | Err(ClientError::Unauthorized(_)) => Ok(Answer::ok(Value::Null)),
-            Err(error) => Err(error),
+            Ok(status) if status.contains("master_link_status:down") => {
+                let node = &self.config.node;
+                return Ok(Answer::fail(format!(
+                    "{node} does not replicate its master"
+                )));
+            }
+            Ok(_) | Err(ClientError::Unauthorized(_)) => {}
+            Err(error) => return Err(error),
         }
+        if self.config.nodes.len() == 1 {
+            return Ok(Answer::ok(Value::Null));
+        }
+        let master = deadline.connect(self.find_master()).await?;
+        if self.master.insert(master).0 == self.config.node {
+            return Ok(Answer::ok(Value::Null));
+        }
+        let marker = self.write_marker(deadline).await?;
+        self.node = None;
+        while !deadline.has_passed() {
+            match own.has(&marker).await {
+                Ok(true) | Err(ClientError::Unauthorized(_)) => return Ok(Answer::ok(Value::Null)),
+                Err(error) if !deadline.has_passed() => return Err(error),
+                Ok(false) | Err(_) => deadline.sleep(MARKER_POLL_INTERVAL).await,
+            }
+        }
+        Ok(not_replicated(&self.config))
     }
 }
 
@@ -261,6 +312,10 @@ impl RedisConnection {
         self.deadline
             .request(Cmd::new().arg(words).query_async(&mut self.connection))
             .await
+    }
+
+    async fn has(&mut self, key: &Value) -> Result<bool, ClientError> {
+        Ok(!self.read(text(key), DataModel::Register).await?.is_null())
     }
 
     async fn is_master(&mut self) -> Result<bool, ClientError> {

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use self::operations::Session;
 use super::{
-    Client, ClientError,
+    Client, ClientError, DEMOTED, MARKER_POLL_INTERVAL,
     deadline::Deadline,
-    is_local,
-    leader_finder::{LeaderFinder, LeaderProbe},
-    no_faults, ready_without_login,
+    is_local, is_read,
+    leader_finder::{Leader, LeaderFinder, LeaderProbe},
+    new_marker, no_faults, not_replicated, ready_without_login,
 };
 use crate::protocol::{self, Answer, Call, ClientConfig};
 
@@ -80,8 +80,11 @@ pub(super) trait SqlConnection: LeaderProbe {
         Ok(())
     }
 
-    /// Whether a primary has become a replica, where connections outlive that.
-    async fn is_demoted(&mut self) -> Result<bool, ClientError> {
+    /// Whether a primary has become a replica.
+    async fn is_demoted(&mut self) -> Result<bool, ClientError>;
+
+    /// Whether replication into this server has ended at an error, as far as the user may see.
+    async fn has_broken_source(&mut self) -> Result<bool, ClientError> {
         Ok(false)
     }
 
@@ -160,6 +163,8 @@ impl<C: SqlConnection> Client for SqlClient<C> {
                 self.execute(call, deadline).await
             }
             protocol::FAULTS => Ok(no_faults()),
+            protocol::WRITE_MARKER => self.write_marker(deadline).await.map(Answer::ok),
+            protocol::FIND_MARKER => self.find_marker(&call.key, deadline).await,
             protocol::READY => self.ready(deadline).await,
             _ => self.execute(call, deadline).await,
         }
@@ -218,15 +223,20 @@ impl<C: SqlConnection> SqlClient<C> {
             deadline.sleep(CONGESTED_PAUSE).await;
             return Err(ClientError::NotDone(CONGESTED.to_owned()));
         }
+        // A replica serves reads, and may take writes, which can break its replication.
+        let checks_role = !is_local && self.config.nodes.len() > 1;
+        if checks_role && !is_read(call) && deadline.connect(connection.is_demoted()).await? {
+            return Err(ClientError::NotDone(DEMOTED.to_owned()));
+        }
         let mut session = Session::new(&mut connection, &self.config, deadline);
         let answer = session.execute(call).await;
         self.has_timed_out = deadline.has_passed();
         let answer = answer?;
-        if !is_local && self.config.nodes.len() > 1 {
+        if checks_role {
             match deadline.request(connection.is_demoted()).await {
                 Ok(false) => {}
-                // A replica serves reads, and even the writes of a privileged user.
-                Ok(true) => return Err(ClientError::unknown("the server is no longer a primary")),
+                Ok(true) => return Err(ClientError::unknown(DEMOTED)),
+                Err(error) if is_read(call) => return Err(error),
                 Err(_) => return Ok(answer),
             }
         }
@@ -234,39 +244,71 @@ impl<C: SqlConnection> SqlClient<C> {
         Ok(answer)
     }
 
+    /// Returns the marker's key.
+    async fn write_marker(&mut self, deadline: Deadline) -> Result<Value, ClientError> {
+        let write = new_marker();
+        match self.execute(&write, deadline).await?.error {
+            Some(conflict) => Err(ClientError::Conflict(conflict)),
+            None => Ok(write.key),
+        }
+    }
+
+    async fn find_marker(
+        &mut self,
+        key: &Value,
+        deadline: Deadline,
+    ) -> Result<Answer, ClientError> {
+        let (_, mut own) = match deadline.connect(self.connect(true)).await {
+            Ok(connected) => connected,
+            Err(error) => return ready_without_login(&self.config, error),
+        };
+        if deadline.request(own.view()).await?.leader.is_none() {
+            return Ok(Answer::ok(Value::Null));
+        }
+        let mut session = Session::new(&mut own, &self.config, deadline);
+        Ok(Answer::ok(session.has_register(key).await?.into()))
+    }
+
     /// A replica is ready when it has a marker that was written to the primary while the replica
     /// was running. The tables alone may have come with a backup, and the status of replication
-    /// needs privileges.
+    /// needs privileges. A deposed primary that still claims its role counts as a replica.
     async fn ready(&mut self, deadline: Deadline) -> Result<Answer, ClientError> {
         let (node, mut own) = match deadline.connect(self.connect(true)).await {
             Ok(connected) => connected,
             Err(error) => return ready_without_login(&self.config, error),
         };
-        let is_primary = deadline.request(own.view()).await?.leader.is_some();
-        if is_primary || deadline.request(own.is_delayed()).await? {
+        if deadline.request(own.has_broken_source()).await? {
+            return Ok(Answer::fail(format!(
+                "replication to {node} has ended at an error"
+            )));
+        }
+        let needs_no_marker = match deadline.request(own.view()).await?.leader {
+            Some(Leader::OneOfMany) => true,
+            Some(_) => self
+                .leader_finder
+                .leader()
+                .await
+                .is_none_or(|leader| leader == node),
+            None => deadline.request(own.is_delayed()).await?,
+        };
+        if needs_no_marker {
             return Ok(Answer::ok(Value::Null));
         }
-        let write = Call {
-            f: "write".to_owned(),
-            // A checkpoint has the markers of earlier calls.
-            key: json!(format!("ready {}", fastrand::u64(..))),
-            value: json!(1),
-        };
-        self.execute(&write, deadline).await?;
+        // A kept connection may lead to a deposed primary.
+        self.primary = None;
+        let marker = self.write_marker(deadline).await?;
         self.node = None;
         let mut replica = Session::new(&mut own, &self.config, deadline);
         while !deadline.has_passed() {
-            match replica.has_register(&write.key).await {
+            match replica.has_register(&marker).await {
                 Ok(true) => return Ok(Answer::ok(Value::Null)),
-                Ok(false) | Err(ClientError::Missing(_)) => {}
+                Ok(false) => {}
                 Err(_) if deadline.has_passed() => break,
                 Err(error) => return Err(error),
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            tokio::time::sleep(MARKER_POLL_INTERVAL).await;
         }
-        Ok(Answer::fail(format!(
-            "{node} has not replicated a write of the primary"
-        )))
+        Ok(not_replicated(&self.config))
     }
 }
 

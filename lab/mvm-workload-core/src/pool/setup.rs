@@ -1,7 +1,9 @@
 //! The operations that prepare a system, and are not part of the history: `setup`, a first read on
 //! each machine, and `ready`.
 
-use std::time::Duration;
+mod marker;
+
+use std::{collections::BTreeMap, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::{join_all, try_join_all};
@@ -62,21 +64,26 @@ impl ClientLauncher<'_> {
         self.ask_each_server(None, allowed).await
     }
 
-    /// Returns a remark for each of these machines at which `ready` does not succeed in time.
+    /// Returns those of these machines at which `ready` does not succeed, with its last error.
+    /// Each gets one whole attempt, and more until `allowed` has passed.
     #[boxed]
-    pub(crate) async fn unready(&self, machines: &[String], allowed: Duration) -> Vec<String> {
+    pub(crate) async fn unready(
+        &self,
+        machines: &[String],
+        allowed: Duration,
+    ) -> BTreeMap<String, String> {
         let servers = (0..self.addresses.servers.len()).map(|machine| async move {
             let name = machines.iter().find(|name| *name == self.name(machine))?;
             let mut session = Session::new(self, machine);
-            let ready = async {
-                // A client may exit at an error that passes.
-                while session.until_ready().await.is_err() {
-                    sleep(RETRY_INTERVAL[1]).await;
+            // A client may also exit at an error that passes.
+            while session.ask(protocol::READY, OPEN_TIMEOUT).await.is_err() {
+                if session.began.elapsed() >= allowed {
+                    let why = session.last_error.lines().next().unwrap_or_default();
+                    return Some((name.clone(), why.to_owned()));
                 }
-            };
-            let is_ready = timeout(allowed, ready).await.is_ok();
-            let why = session.last_error.lines().next().unwrap_or_default();
-            (!is_ready).then(|| format!("{name} is no longer ready ({why})"))
+                session.pause(session.timed_out().into_message()).await;
+            }
+            None
         });
         join_all(servers).await.into_iter().flatten().collect()
     }
@@ -277,14 +284,18 @@ impl<'a> Session<'a> {
         Err(failure)
     }
 
+    /// Waits for the next attempt, and shows `status` meanwhile.
+    async fn pause(&self, status: String) {
+        self.launcher.errors.lock().insert(self.machine, status);
+        let [least, most] = RETRY_INTERVAL;
+        sleep((self.began.elapsed() / 10).clamp(least, most)).await;
+    }
+
     /// Waits for the next attempt, unless the client itself has failed.
     pub(super) async fn pause_after(&self, failure: ClientFailure) -> Result<(), ClientFailure> {
         match failure {
             ClientFailure::Refused(_) | ClientFailure::Silent(_) => {
-                let error = self.timed_out().into_message();
-                self.launcher.errors.lock().insert(self.machine, error);
-                let [least, most] = RETRY_INTERVAL;
-                sleep((self.began.elapsed() / 10).clamp(least, most)).await;
+                self.pause(self.timed_out().into_message()).await;
                 Ok(())
             }
             ClientFailure::Died(_) | ClientFailure::Broken(_) => Err(failure),

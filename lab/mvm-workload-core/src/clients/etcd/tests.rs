@@ -90,3 +90,19 @@ async fn a_deposed_leader_is_not_named() {
     }
     assert_eq!(servers[2].connections(), 1);
 }
+
+#[tokio::test]
+async fn a_learner_is_ready_when_it_has_a_write_of_the_leader() {
+    let leader =
+        Mock::http(|_, _| Reply::with(r#"{"header":{"member_id":"9"},"leader":"9"}"#)).await;
+    let mut local_reads = ["{}", r#"{"kvs":[{}]}"#].into_iter();
+    let learner = Mock::http(move |path, body| match path {
+        "/v3/kv/range" if body["serializable"] == true => Reply::with(local_reads.next().unwrap()),
+        "/v3/kv/range" => Reply::with(r#"{"error":"etcdserver: rpc not supported for learner"}"#),
+        _ => Reply::with("{}"),
+    })
+    .await;
+    let config = ClientConfig::at(DataModel::Register, &[&learner.address, &leader.address]);
+    let answer = run(&mut Etcd::new(config), "ready", Value::Null).await;
+    assert_eq!(answer, Answer::ok(Value::Null));
+}

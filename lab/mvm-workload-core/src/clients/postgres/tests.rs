@@ -44,6 +44,7 @@ async fn primary(
 ) -> Mock {
     Mock::postgres(move |query| match query {
         "select pg_is_in_recovery()" => row("f"),
+        SUBSCRIBED | CAN_PUBLISH => success(&[]),
         TIMELINE => row(timeline),
         _ => script(query),
     })

@@ -39,7 +39,10 @@ impl<'a, C: SqlConnection> Session<'a, C> {
     }
 
     pub(super) async fn has_register(&mut self, key: &Value) -> Result<bool, ClientError> {
-        Ok(!self.register(&literal(text(key))).await?.is_null())
+        match self.register(&literal(text(key))).await {
+            Err(ClientError::Missing(_)) => Ok(false),
+            found => Ok(!found?.is_null()),
+        }
     }
 
     async fn dispatch(&mut self, call: &Call) -> Result<Answer, ClientError> {

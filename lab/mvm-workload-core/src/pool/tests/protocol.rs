@@ -110,14 +110,13 @@ async fn servers_that_are_no_longer_ready_are_named() {
         let launcher = launcher(&spec, folder.path());
         let (n1, n2) = spec.machines.split_at(1);
         assert!(launcher.unready(n1, TIMEOUT).await.is_empty());
-        let remarks = launcher.unready(n2, OPERATION_TIMEOUT).await.concat();
-        let expected = format!("n2 is no longer ready ({why}");
-        assert!(remarks.starts_with(&expected), "{remarks}");
+        let unready = launcher.unready(n2, Duration::ZERO).await;
+        assert!(unready["n2"].starts_with(why), "{unready:?}");
     };
     futures_util::future::join3(
-        check("fail('it lags')", "ready failed: it lags)"),
+        check("fail('it lags')", "ready failed: it lags"),
         check("sys.exit(1)", "ready failed: "),
-        check("continue", "the client has not responded)"),
+        check("continue", "ready failed: "),
     )
     .await;
 }
