@@ -159,6 +159,58 @@ x-mvm-ci: { workload: { kind: set, client: redis, port: 6379 } }";
 }
 
 #[test]
+fn all_outputs_show_the_same_conclusion() {
+    let project = Project::new();
+    let shard = project.shard("a --shard 1/1", "passed");
+    let record = fs::read(shard.join("shard.json")).unwrap();
+    let mut result = serde_json::from_slice::<Value>(&record).unwrap()["tests"][0]["result"].take();
+    result["missing_of_roles"] = json!(["kill of db"]);
+    result["repeated"] = json!([{"number": 1, "verdict": "unknown", "message": "QEMU died",
+        "duration_ms": 1, "directory": "gone"}]);
+    let exit = json!({"code": "exit", "effect": "remark", "message": "db exited"});
+    let crash = json!({"code": "crash", "effect": "failed", "message": "db crashed",
+        "details": ["its last line"]});
+    for (verdict, code, evidence, words) in [
+        ("passed", 0, json!([exit]), "kill of db"),
+        ("failed", 1, json!([exit, crash]), "allow.crash = true"),
+        ("failed", 1, json!([exit, crash]), "its last line"),
+    ] {
+        result["episodes"][0]["verdict"] = json!(verdict);
+        result["episodes"][0]["evidence"] = evidence;
+        set(&shard, "/tests/0/result", result.clone());
+        let terminal = project.expect("merge runs --junit junit.xml", code, "of 1 episode passed");
+        let said = project.expect("merge runs --json", code, "hunt_ended");
+        let event: Value = serde_json::from_str(said.lines().next().unwrap()).unwrap();
+        let file: Value = serde_json::from_str(&project.read("runs/verdict.json")).unwrap();
+        for key in ["verdict", "message", "remarks", "evidence"] {
+            assert_eq!([&file[key], &file["tests"][0][key]], [&event[key]; 2]);
+        }
+        let [junit, page] = ["junit.xml", "runs/report.html"].map(|name| project.read(name));
+        assert!(!junit.contains("<error"), "{junit}");
+        for output in [terminal, event.to_string(), junit, page] {
+            for words in [words, "db exited", "episode-repeated", "QEMU died"] {
+                assert!(output.contains(words), "no {words:?} in {output}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_shard_of_an_earlier_release_keeps_its_remarks() {
+    let project = Project::new();
+    let shard = project.shard("a --shard 1/1", "passed");
+    let exit = json!({"machine": "one", "service": "web", "kind": "exit", "at_ms": 1,
+        "status": "exit code 1", "fails": false, "count": 2, "lines": []});
+    set(&shard, "/tests/0/result/policy", Value::Null);
+    set(&shard, "/tests/0/result/exits", json!([exit]));
+    set(&shard, "/tests/0/result/remarks", json!({"it is odd": 1}));
+    for words in ["exited by itself 2 times", "it is odd"] {
+        project.expect("merge runs --junit junit.xml", 0, words);
+        assert!(project.read("junit.xml").contains(words));
+    }
+}
+
+#[test]
 fn coverage_adds_up() {
     let project = Project::new();
     let shards = ["a --shard 1/2", "a --shard 2/2"].map(|flags| project.shard(flags, "passed"));
@@ -270,6 +322,7 @@ fn each_test_has_its_verdict() {
     let project = Project::new();
     project.shard("a b --shard 1/1", "passed");
     project.expect("merge runs", 3, "unknown: 1 of 2 tests passed");
+    project.expect("test a b --kernel none", 4, "#host-unfit\n0 of 2 passed");
 }
 
 #[test]

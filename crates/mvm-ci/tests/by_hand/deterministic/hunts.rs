@@ -123,7 +123,13 @@ open("passed", "w").close()
         let ran = test.expect(hunt, 1, words);
         let line = ran.after("\nepisode 2   ");
         let second = Path::new(&line[line.find('/').unwrap()..]);
-        assert_eq!(read(second, "verdict.json")["exit_code"], code);
+        let file = read(second, "verdict.json");
+        assert_eq!(file["exit_code"], code);
+        let events = fs::read_to_string(second.join("events.jsonl")).unwrap();
+        let last: Value = events.lines().last().unwrap().parse().unwrap();
+        for key in ["verdict", "message", "evidence"] {
+            assert_eq!(last[key], file[key]);
+        }
         // After an unknown one, the third episode fails from a new root. The hunt has a suite too.
         let junit = fs::read_to_string(test.path().join("junit.xml")).unwrap();
         assert_eq!(junit.matches("<failure").count(), 2, "{junit}");

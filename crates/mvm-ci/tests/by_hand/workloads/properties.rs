@@ -70,10 +70,11 @@ fn a_pass_mentions_an_unfinished_message() {
 }
 
 #[test]
-fn a_hunt_without_properties_has_no_suite_of_its_own() {
+fn a_hunt_without_properties_has_a_suite_only_for_findings() {
     let test = Test::new(TOPOLOGY, "pass");
-    test.expect("test . --for 1s --junit junit.xml", 0, "passed");
-    assert!(!test.read(".", "junit.xml").contains(" hunt\""));
+    let said = test.expect("test . --for 1s --junit junit.xml", 0, "passed");
+    let has_suite = test.read(".", "junit.xml").contains(" hunt\"");
+    assert_eq!(has_suite, said.contains("\npassed; "), "{said}");
 }
 
 #[test]
