@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mvm_verdict::{Code, Level, Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +41,27 @@ impl Default for Exits {
 }
 
 impl Exits {
+    /// Returns it as rules for the verdict.
+    pub fn rules(&self) -> Vec<Rule> {
+        let rule = |name: Option<&String>, policy: &ExitPolicy| Rule {
+            code: Code::Exit,
+            name: name.cloned(),
+            level: match policy {
+                ExitPolicy::Listed => Level::Default,
+                ExitPolicy::Expected => Level::Allow,
+                ExitPolicy::Failure => Level::Deny,
+            },
+            is_of_workload: true,
+        };
+        match self {
+            Exits::All(policy) => vec![rule(None, policy)],
+            Exits::ByName(policies) => policies
+                .iter()
+                .map(|(name, policy)| rule(Some(name), policy))
+                .collect(),
+        }
+    }
+
     /// Returns the policy of a service or unit: its own, or else its machine's or its group's.
     pub fn policy(&self, machine: &MachineConfig, service: &str) -> ExitPolicy {
         let policies = match self {

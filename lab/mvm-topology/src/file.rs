@@ -46,6 +46,8 @@ use crate::{
     links::{LinkPlan, Region, Regions},
     suggestion::nearest,
     topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology, absolute},
+    verdict::RuleProblem,
+    verdict_section::VerdictSection,
 };
 
 pub use self::place::FilePlace;
@@ -141,6 +143,7 @@ impl Topology {
         let mut variants = vec![DEFAULT_VARIANT.to_owned()];
         variants.extend(file.variants.keys().cloned());
         let builds = std::mem::take(&mut file.build);
+        let verdict = std::mem::take(&mut file.verdict);
         let mut topology = Topology::from(file);
         for (name, commands) in &builds {
             let build = HostBuild::new(&absolute(folder), name, commands)
@@ -154,7 +157,6 @@ impl Topology {
         {
             machine.memory_mib = selection.memory_mib.unwrap_or(machine.memory_mib);
         }
-        topology.properties.merge(&selection.properties);
         topology.change_containers(|container| container.skips_flush |= selection.no_flush);
         for keys in nat_keys {
             topology = keys.apply(topology, &document)?;
@@ -182,6 +184,16 @@ impl Topology {
         topology.warnings = literal::warnings(&document, &rendered);
         topology.warnings.extend_from_slice(&document.warnings);
         topology.find_host_files(folder);
+        let locate = |RuleProblem { keys, text }| FileError::Form {
+            place: document
+                .place(&["-", "_"].map(|dash| keys.map(|key| key.replace('-', dash)).into())),
+            problem: text,
+            suggestion: None,
+        };
+        for warning in topology.set_verdict(verdict).map_err(locate)? {
+            topology.warnings.push(locate(warning).to_string());
+        }
+        topology.properties.merge(&selection.properties);
         topology
             .set_workload(workload)
             .map_err(|bad| document.refused(&bad.keys, bad.problem))?;
@@ -264,6 +276,9 @@ struct TopologyFile {
     /// Exceptions for the assertions that programs report.
     #[serde(default)]
     properties: Rules,
+    /// The codes of evidence that are allowed or denied.
+    #[serde(default)]
+    verdict: VerdictSection,
     /// Variants by name. Each has top-level keys, which `--variant NAME` merges over the topology.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, BTreeMap<String, serde_json::Value>>")]

@@ -37,6 +37,7 @@ mod suggestion;
 mod topology;
 mod validate;
 mod verdict;
+mod verdict_section;
 mod workload;
 
 pub use mvm_fault_core::OperationName;
@@ -70,6 +71,7 @@ pub use self::{
     service::{FirstStart, JOURNAL, ServiceSpec, ServiceStart},
     topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology},
     validate::container::dependencies,
+    verdict_section::VerdictSection,
     workload::{
         ClientPlan, ClientSection, Driver, Preload, Reads, TestCommand, WorkloadKind,
         WorkloadSection,

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use mvm_text::{listed, quoted};
+use mvm_verdict::Code;
 
 use crate::{
     exits::{ExitPolicy, Exits},
@@ -115,6 +116,10 @@ impl Topology {
         let Exits::ByName(policies) = exits else {
             return;
         };
+        let mut allowed = self.verdict.allow.entries();
+        if allowed.any(|rule| rule == (Code::Exit, None)) {
+            return;
+        }
         for machine in self.machines.iter().filter(|it| it.container.is_some()) {
             policies
                 .entry(machine.role().to_owned())
@@ -180,7 +185,7 @@ impl Topology {
         Ok(())
     }
 
-    fn check_name(&self, name: &str) -> Result<(), String> {
+    pub(crate) fn check_name(&self, name: &str) -> Result<(), String> {
         if self.machines_of(name).next().is_some() {
             return Ok(());
         }

@@ -8,6 +8,7 @@ use std::{
 
 use mvm_machine_core::machine::Mtu;
 use mvm_property::Rules;
+use mvm_verdict::Syntax;
 
 use crate::{
     container::Container,
@@ -18,6 +19,7 @@ use crate::{
     links::LinkPlan,
     machine::MachineConfig,
     provision::GuestContent,
+    verdict_section::VerdictSection,
     workload::WorkloadSection,
 };
 
@@ -43,6 +45,10 @@ pub struct Topology {
     pub faults: FaultSection,
     /// The properties that do not decide the verdict.
     pub properties: Rules,
+    /// The codes that it allows or denies. [`Topology::policy`] adds their other spellings.
+    pub verdict: VerdictSection,
+    /// The language of its file.
+    pub syntax: Syntax,
     /// The paths of the host to create before images are built.
     pub builds: Vec<HostBuild>,
     /// Likely mistakes in its file, until a [`crate::Definition`] takes them over.
@@ -100,6 +106,8 @@ impl Topology {
             workload: None,
             faults: FaultSection::default(),
             properties: Rules::default(),
+            verdict: VerdictSection::default(),
+            syntax: Syntax::Toml,
             builds: Vec::new(),
             warnings: Vec::new(),
         }

@@ -250,6 +250,8 @@ fn settings_without_a_field_survive_an_edit_and_files_stay_files() {
         segments = [1, 2]
         files."/.mvm/machine.json" = { text = '{"data_disk_mib": 0}', mode = "0" }
         files."/etc/mvm-ci/nat.nft".text = ""
+        [verdict]
+        deny.exit = "a"
     "#;
     let mut released = parse(text);
     let mut expected = mvm_topology::Topology::parse(text, Path::new("topology.toml")).unwrap();

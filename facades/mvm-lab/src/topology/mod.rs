@@ -160,6 +160,8 @@ impl From<Topology> for internal::Topology {
             workload: topology.workload.map(Into::into),
             faults: topology.faults.into(),
             properties: internal::Rules::default(),
+            verdict: internal::VerdictSection::default(),
+            syntax: mvm_verdict::Syntax::Toml,
             builds: Vec::new(),
             warnings: Vec::new(),
         };

@@ -167,6 +167,8 @@ pub(super) struct WorkloadExtras {
     failover: Option<Duration>,
     declared: internal::DeclaredFaults,
     properties: internal::Rules,
+    verdict: internal::VerdictSection,
+    syntax: mvm_verdict::Syntax,
     builds: Vec<internal::HostBuild>,
     /// Set if the file asks for [`CLIENTS_DEFAULT`] explicitly.
     clients: Option<u16>,
@@ -182,6 +184,8 @@ impl WorkloadExtras {
             failover: topology.faults.failover,
             declared: topology.faults.declared.clone(),
             properties: topology.properties.clone(),
+            verdict: topology.verdict.clone(),
+            syntax: topology.syntax,
             builds: topology.builds.clone(),
             ..WorkloadExtras::default()
         };
@@ -231,6 +235,8 @@ impl WorkloadExtras {
         topology.faults.failover = self.failover;
         topology.faults.declared = self.declared;
         topology.properties = self.properties;
+        topology.verdict = self.verdict;
+        topology.syntax = self.syntax;
         topology.builds = self.builds;
         let Some(original) = self.faults else {
             return;

@@ -40,7 +40,7 @@ use mvm_machine_core::{
     qmp::QmpError,
     snapshot::{StaleError, sealed},
 };
-use mvm_topology::{MemoryPlan, Rules, Topology};
+use mvm_topology::{MemoryPlan, Rules, Topology, VerdictSection};
 use serde_json::Value;
 
 use crate::{
@@ -289,11 +289,12 @@ fn pointer(environment: &Environment, topology: &Topology, name: &str) -> PathBu
     environment.cache.root().join("checkpoint-names").join(file)
 }
 
-/// Hashes the whole topology except its memory plan and its rules for properties.
+/// Hashes the whole topology except its memory plan and its rules for the verdict.
 pub(crate) fn topology_key(topology: &Topology) -> ContentKey {
     let normalized = Topology {
         memory: MemoryPlan::Shared,
         properties: Rules::default(),
+        verdict: VerdictSection::default(),
         ..topology.clone()
     };
     // The key is only compared with keys from the same program, so it need not be stable.
@@ -520,9 +521,12 @@ mod tests {
     }
 
     #[test]
-    fn the_key_leaves_out_the_rules_for_properties() {
-        let [plain, excusing] = ["[machines.a]", "properties.excused = ['x']\n[machines.a]"]
-            .map(|text| Topology::parse(text, "t.toml".as_ref()).unwrap());
+    fn the_key_leaves_out_the_rules_for_the_verdict() {
+        let [plain, excusing] = [
+            "[machines.a]",
+            "verdict.allow.unreached-property = 'x'\n[machines.a]",
+        ]
+        .map(|text| Topology::parse(text, "t.toml".as_ref()).unwrap());
         assert!(excusing.properties.is_excused("x"));
         assert_eq!(topology_key(&plain), topology_key(&excusing));
     }

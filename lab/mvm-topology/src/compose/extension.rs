@@ -8,10 +8,13 @@ use mvm_text::quoted;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use crate::file::{
-    ScriptTable, duration_or_none, suggestion,
-    upgrade::UpgradeTable,
-    workload::{FaultTable, WorkloadTable},
+use crate::{
+    file::{
+        ScriptTable, duration_or_none, suggestion,
+        upgrade::UpgradeTable,
+        workload::{FaultTable, WorkloadTable},
+    },
+    verdict_section::VerdictSection,
 };
 
 /// The sizes are defaults for all services. The rest is as in a topology file.
@@ -31,6 +34,7 @@ pub(super) struct ProjectExtension {
     pub(super) workload: Option<WorkloadTable>,
     pub(super) faults: FaultTable,
     pub(super) properties: Rules,
+    pub(super) verdict: VerdictSection,
 }
 
 #[derive(Default, Deserialize)]

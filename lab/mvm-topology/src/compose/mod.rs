@@ -17,6 +17,7 @@ use std::{
 
 use mvm_compose::{Error, Options, Place, Problem, Project, Service, ServiceFilter};
 use mvm_machine_core::arch;
+use mvm_verdict::Syntax;
 
 use self::{
     extension::{ProjectExtension, ServiceExtension},
@@ -29,6 +30,7 @@ use crate::{
     limits::MACHINES_MAX,
     sharing::share_mounts,
     topology::Topology,
+    verdict::RuleProblem,
 };
 
 /// The machines of each service.
@@ -112,6 +114,7 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     topology.boot_timeout = settings.boot_timeout.unwrap_or(topology.boot_timeout);
     topology.faults = (&settings.faults).into();
     topology.properties = settings.properties;
+    topology.syntax = Syntax::Compose;
     topology.script = settings.script.into();
     topology.find_host_files(&project.directory);
     topology.members().map_err(|error| {
@@ -124,6 +127,10 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
         .extension
         .as_ref()
         .map_or(&file, |extension| &extension.place);
+    let locate =
+        |RuleProblem { keys, text }| place.problem(format!("x-mvm-ci.{}: {text}", keys.join(".")));
+    let of_rules = topology.set_verdict(settings.verdict).map_err(locate)?;
+    warnings.extend(of_rules.into_iter().map(locate));
     let workload = WorkloadTable::section(settings.workload, selection, &project.directory);
     let workload = workload.map_err(|problem| place.problem(problem))?;
     topology
