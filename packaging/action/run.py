@@ -33,12 +33,18 @@ CACHE_GIB = "3"
 # Restored files from this size on are searched for holes.
 LARGE_BYTES = 8 << 20
 # A summary of more than 1 MiB is not shown at all.
-DETAILS_CHARACTERS_MAX = 500_000
+DETAILS_BYTES_MAX = 500_000
 DETAIL_CHARACTERS_MAX = 10_000
 # What exit codes mean, where the table of results does not show it.
 MEANINGS = {
-    3: "Unknown: the lab had trouble, so nothing is known about the system under test.",
+    3: "Unknown: the test could not decide whether the system under test is correct.",
     4: "This runner lacks something that mvm-ci needs.",
+}
+# The verdict of a JUnit error by its type, unless it is unknown. Older releases have verdicts as types.
+ERROR_VERDICTS = {
+    "interrupted": "interrupted",
+    "host-unfit": "environment unfit",
+    "environment unfit": "environment unfit",
 }
 
 
@@ -53,6 +59,7 @@ class Case(NamedTuple):
     verdict: str
     headline: str
     message: str
+    code: str = ""
 
 
 class Suite(NamedTuple):
@@ -66,6 +73,10 @@ class Suite(NamedTuple):
         """The steps that did not pass. An error that ends several steps within each other counts once."""
         by_message = {case.message: case for case in reversed(self.cases) if case.verdict != "passed"}
         return list(by_message.values())[::-1]
+
+    def remarks(self) -> list[Case]:
+        """Returns the cases that passed with remarks."""
+        return [case for case in self.cases if case.verdict == "passed" and case.message]
 
 
 def main() -> int:
@@ -296,7 +307,12 @@ def report(command: list[str], options: list[str], runs: Path) -> tuple[int, str
     suites = read_report(junit, list(read_outcomes(runs).values()))
     for suite in suites:
         for case in suite.problems():
-            annotate(case.headline, f"{suite.name}: {case.name} ({case.verdict})", *place(case.message))
+            message = shortened(case.message) if case.code else case.headline
+            annotate(message, f"{suite.name}: {case.name} ({case.verdict})", *place(case.message))
+    # GitHub shows only the first ten notices, and a hunt's remarks include those of its episodes.
+    for suite in hunts_first(suites):
+        for case in suite.remarks():
+            annotate(shortened(case.message), f"{suite.name}: {case.name}", level="notice")
     if exit_code == 0 or any(suite.problems() for suite in suites):
         complaint = ""
     else:
@@ -305,6 +321,10 @@ def report(command: list[str], options: list[str], runs: Path) -> tuple[int, str
     add_line("GITHUB_OUTPUT", f"exit-code={exit_code}")
     add_line("GITHUB_OUTPUT", f"junit={junit}")
     return exit_code, summary(suites, complaint or MEANINGS.get(exit_code, ""))
+
+
+def hunts_first(suites: list[Suite]) -> list[Suite]:
+    return sorted(suites, key=lambda suite: not suite.name.endswith(" hunt"))
 
 
 def tests() -> Iterator[str]:
@@ -352,7 +372,9 @@ def event_files(runs: Path) -> list[Path]:
 
 
 def read_outcomes(runs: Path) -> dict[Path, dict[str, Any]]:
-    return {events.parent: read_outcome(events.parent) for events in event_files(runs)}
+    """Leaves out the episodes that the lab spoiled and repeated."""
+    folders = [events.parent for events in event_files(runs)]
+    return {folder: read_outcome(folder) for folder in folders if not (folder / "repeated").exists()}
 
 
 def read_outcome(folder: Path) -> dict[str, Any]:
@@ -386,22 +408,25 @@ def read_case(case: ElementTree.Element, messages: list[str]) -> Case:
     for problem in [*case.iter("failure"), *case.iter("error")]:
         text = problem.text or ""
         message = next((message for message in messages if text in message), text)
-        return Case(name, problem.get("type", "failed"), problem.get("message", ""), message)
-    return Case(name, "passed", "", "")
+        kind = problem.get("type", "")
+        verdict = "failed" if problem.tag == "failure" else ERROR_VERDICTS.get(kind, "unknown")
+        return Case(name, verdict, problem.get("message", ""), message, "" if kind == verdict else kind)
+    output = case.findtext("system-out", "").strip()
+    return Case(name, "passed", "", "" if output == "passed" else output)
 
 
 def place(message: str) -> tuple[str, str]:
     """The file and line that an error names: of a topology, or the last of a script that led to it."""
     workspace = Path(os.environ["GITHUB_WORKSPACE"]).resolve()
     for file, line in reversed(re.findall(r'^(?:  File ")?(\S.*?)(?:", line |:)(\d+)', message, re.MULTILINE)):
-        with suppress(ValueError):
+        with suppress(ValueError, OSError):
             path = Path(file).resolve()
             if path.is_file():
                 return str(path.relative_to(workspace)), line
     return "", ""
 
 
-def annotate(message: str, title: str, file: str = "", line: str = "") -> None:
+def annotate(message: str, title: str, file: str = "", line: str = "", level: str = "error") -> None:
     def escaped(text: str) -> str:
         return text.replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A")
 
@@ -409,7 +434,7 @@ def annotate(message: str, title: str, file: str = "", line: str = "") -> None:
     properties = [
         f"{name}={escaped(value).replace(':', '%3A').replace(',', '%2C')}" for name, value in given.items() if value
     ]
-    print(f"::error {','.join(properties)}::{escaped(message)}", flush=True)
+    print(f"::{level} {','.join(properties)}::{escaped(message)}", flush=True)
 
 
 def pack(folders: list[Path], results: Path) -> Path:
@@ -427,16 +452,30 @@ def summary(suites: list[Suite], remark: str) -> str:
         text += f"{plain(remark)}\n\n"
     if suites:
         text += "| test | result | time |\n|---|---|---|\n"
-    details = ""
     for suite in suites:
-        problems = suite.problems()
-        result = ", ".join(f"{case.verdict}: {case.name}" for case in problems) or "passed"
+        results = [f"{case.verdict}: {case.name}" + (case.code and f" ({case.code})") for case in suite.problems()]
+        result = ", ".join(results) or ("passed, with remarks" if suite.remarks() else "passed")
         text += f"| {plain(suite.name)} | {plain(result)} | {suite.seconds:.1f} s |\n"
-        for case in problems:
-            title = escape(f"{suite.name}: {case.name}")
-            message = escape(case.message[-DETAIL_CHARACTERS_MAX:])
-            details += f"\n<details><summary>{title}</summary>\n\n<pre>{message}</pre>\n</details>\n"
-    return text + (details if len(details) <= DETAILS_CHARACTERS_MAX else "\nThe log has the errors.\n")
+    return text + details(hunts_first(suites))
+
+
+def details(suites: list[Suite]) -> str:
+    """Returns the errors and then the remarks, as far as they fit."""
+    cases = [(suite, case) for select in (Suite.problems, Suite.remarks) for suite in suites for case in select(suite)]
+    text = ""
+    for suite, case in cases:
+        if len(text.encode()) > DETAILS_BYTES_MAX:
+            return f"{text}\nThe log has the rest.\n"
+        # An empty line would end the HTML, and what follows would be Markdown.
+        title = escape(" ".join(f"{suite.name}: {case.name}".split()))
+        text += f"\n<details><summary>{title}</summary>\n\n<pre>{escape(shortened(case.message))}</pre>\n</details>\n"
+    return text
+
+
+def shortened(text: str) -> str:
+    """Cuts the middle: a conclusion begins with its main reason, and ends with codes and remarks."""
+    half = DETAIL_CHARACTERS_MAX // 2
+    return text if len(text) <= DETAIL_CHARACTERS_MAX else f"{text[:half]}\n... see the log ...\n{text[-half:]}"
 
 
 def repetition(commands: list[list[str]]) -> str:

@@ -206,7 +206,7 @@ const FILES: [&str; 4] = [
 impl Runner {
     fn new() -> Runner {
         let runner = Runner(tempfile::tempdir().unwrap());
-        for test in ["passes", "fails", "unknown"] {
+        for test in ["passes", "fails", "unknown", "remarks", "excused"] {
             let folder = runner.path("checkout/scenarios").join(test);
             fs::create_dir_all(&folder).unwrap();
             fs::write(folder.join("test.py"), "").unwrap();
@@ -264,12 +264,32 @@ fn stand_ins() -> PathBuf {
 }
 
 /// Runs tests with the stand-in for mvm-ci.
-#[track_caller]
-fn check_tests(tests: &str, expected: Expect) {
+fn run_tests(tests: &str) -> String {
     let runner = Runner::new();
     fs::create_dir_all(runner.path("mvm-ci/bin")).unwrap();
     symlink(stand_ins().join("mvm-ci"), runner.path("mvm-ci/bin/mvm-ci")).unwrap();
-    expected.assert_eq(&runner.step("test", &[("INPUT_TESTS", tests)]));
+    runner.step("test", &[("INPUT_TESTS", tests)])
+}
+
+#[track_caller]
+fn check_tests(tests: &str, expected: Expect) {
+    expected.assert_eq(&run_tests(tests));
+}
+
+#[test]
+fn the_summary_and_the_annotations_have_the_whole_conclusion() {
+    let passed = run_tests("scenarios/remarks");
+    assert!(!passed.contains("failures="), "{passed}");
+    let text = passed + &run_tests("scenarios/excused");
+    for expected in [
+        "::notice title=remarks%3A a look::passed; <db> exited [exit]\n",
+        "| remarks | passed, with remarks |",
+        "<pre>passed; &lt;db&gt; exited [exit]</pre>",
+        "(unknown)::unknown: db crashed%0Abut it had no memory\n",
+        "| excused | unknown: a look (crash) |",
+    ] {
+        assert!(text.contains(expected), "no {expected:?} in\n{text}");
+    }
 }
 
 #[test]
@@ -355,7 +375,7 @@ fn an_unknown_end_is_not_a_failure_of_the_test() {
         --- GITHUB_STEP_SUMMARY
         ### mvm-ci: 0 of 1 passed
 
-        Unknown: the lab had trouble, so nothing is known about the system under test.
+        Unknown: the test could not decide whether the system under test is correct.
 
         | test | result | time |
         |---|---|---|

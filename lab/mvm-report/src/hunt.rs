@@ -1,13 +1,14 @@
 //! The page of `mvm-ci merge`: each test's verdict and totals, with links to its episodes.
 
 use mvm_property::Properties;
+use mvm_verdict::Verdict;
 use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::{
-    coverage,
+    conclusion, coverage,
     json::{elements, string, strings},
-    outcome::Verdict,
+    outcome::{sign, verdict_of_checker},
     page, properties,
     text::{duration, escape, folded, link, short},
 };
@@ -26,7 +27,7 @@ pub fn render_hunt(document: &Value) -> String {
     let tests = worst_first(&document["tests"]);
     let names = Vec::from_iter(tests.iter().map(|test| text(&test["name"]))).join(", ");
     let verdict = verdict(document);
-    let title = format!("{} {names}: {}", verdict.sign(), verdict.word());
+    let title = format!("{} {names}: {}", sign(verdict), verdict.word());
     let mut page = page::start(&title, STYLE, "'none'");
     page.extend(tests.iter().map(|test| article(test, document)));
     page + "</main>\n</body>\n</html>\n"
@@ -38,17 +39,21 @@ fn article(test: &Value, document: &Value) -> String {
         badge(test),
         text(&test["name"])
     );
-    html += &element("p", "reason", &text(&test["message"]));
-    html += &element(
-        "pre",
-        "explanation",
-        &escape(&strings(&test["explanation"]).join("\n")),
-    );
-    html += &element(
-        "p",
-        "reason gap",
-        &escape(&strings(&test["remarks"]).join("\n")),
-    );
+    let conclusion = conclusion::read(test);
+    html += &conclusion::list(&conclusion);
+    if conclusion.is_empty() {
+        html += &element("p", "reason", &text(&test["message"]));
+        html += &element(
+            "pre",
+            "explanation",
+            &escape(&strings(&test["explanation"]).join("\n")),
+        );
+        html += &element(
+            "p",
+            "reason gap",
+            &escape(&strings(&test["remarks"]).join("\n")),
+        );
+    }
     html += "</header>\n";
     if let Some(command) = string(&test["replay"]) {
         let label =
@@ -95,7 +100,8 @@ fn episode_row(episode: &Value) -> String {
         string(&episode["message"])
             .map(short)
             .into_iter()
-            .chain(known),
+            .chain(known)
+            .chain(strings(&episode["remarks"]).into_iter().map(short)),
     );
     format!(
         "<tr><td>{}</td><td>{name}</td><td class=\"number\">{}</td><td>{}</td></tr>\n",
@@ -136,13 +142,14 @@ fn worst_first(items: &Value) -> Vec<&Value> {
 }
 
 fn verdict(item: &Value) -> Verdict {
-    string(&item["verdict"])
-        .and_then(Verdict::named)
-        .unwrap_or(Verdict::Unknown)
+    Verdict::deserialize(&item["verdict"]).unwrap_or_else(|_| verdict_of_checker(None))
 }
 
 fn badge(item: &Value) -> String {
-    let (sign, word) = (verdict(item).sign(), verdict(item).word());
+    if item["repeated"] == true {
+        return element("p", "quiet", "repeated");
+    }
+    let (sign, word) = (sign(verdict(item)), verdict(item).word());
     let label = format!("<span aria-hidden=\"true\">{sign}</span> {word}");
     element(
         "div",

@@ -9,6 +9,7 @@
 mod bands;
 mod branches;
 mod checks;
+mod conclusion;
 mod coverage;
 mod data;
 mod events;

@@ -1,54 +1,33 @@
 //! The verdict, from what the runner says, what a checker says, and the last event.
 
 use mvm_property::Properties;
+use mvm_verdict::{Code, Conclusion, Evidence, Verdict};
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
+    conclusion,
     events::{Story, words},
     exits::Exit,
 };
 
-/// What the page opens with.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Verdict {
-    Passed,
-    Failed,
-    Unknown,
-    Unfit,
-    Interrupted,
+/// Returns the sign beside a verdict's word, for readers who see no colours.
+pub(crate) fn sign(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Passed => "✓",
+        Verdict::Failed => "✗",
+        Verdict::Unknown | Verdict::Unfit | Verdict::Interrupted => "?",
+    }
 }
 
-impl Verdict {
-    pub(crate) fn word(self) -> &'static str {
-        match self {
-            Verdict::Passed => "passed",
-            Verdict::Failed => "failed",
-            Verdict::Unknown => "unknown",
-            Verdict::Unfit => "environment unfit",
-            Verdict::Interrupted => "interrupted",
-        }
-    }
-
-    /// Beside the word, for those who see no colours.
-    pub(crate) fn sign(self) -> &'static str {
-        match self {
-            Verdict::Passed => "✓",
-            Verdict::Failed => "✗",
-            Verdict::Unknown | Verdict::Unfit | Verdict::Interrupted => "?",
-        }
-    }
-
-    pub(crate) fn named(name: &str) -> Option<Verdict> {
-        Some(match name {
-            "passed" => Verdict::Passed,
-            "failed" => Verdict::Failed,
-            "unknown" => Verdict::Unknown,
-            "unfit" => Verdict::Unfit,
-            "interrupted" => Verdict::Interrupted,
-            _ => return None,
-        })
-    }
+/// Returns the verdict of a file that has none, from the checker's `validity` in it.
+pub(crate) fn verdict_of_checker(validity: Option<&str>) -> Verdict {
+    let conclusion = match validity {
+        Some("valid") => Conclusion::default(),
+        Some("invalid") => Evidence::new(Code::Anomaly, "").conclusion(),
+        _ => Evidence::new(Code::Unchecked, "").conclusion(),
+    };
+    conclusion.verdict()
 }
 
 /// `verdict.json`. Runner and checker have fields of their own.
@@ -73,6 +52,8 @@ struct File {
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) verdict: Verdict,
+    /// Unless it is empty, the page shows it in place of the remarks and the reason for a failure.
+    pub(crate) conclusion: Conclusion,
     pub(crate) reason: String,
     pub(crate) scenario: Option<String>,
     pub(crate) duration_ms: Option<f64>,
@@ -93,6 +74,7 @@ impl Outcome {
     pub(crate) fn of(file: Option<&str>, story: &Story, lost: Option<u64>) -> Outcome {
         // The findings are read apart, so that a flaw in them does not cost the verdict.
         let whole = file.and_then(|text| serde_json::from_str::<Value>(text).ok());
+        let conclusion = whole.as_ref().map(conclusion::read).unwrap_or_default();
         let findings = whole.and_then(|mut whole| Some(whole.get_mut("findings")?.take()));
         let file: File = file
             .and_then(|text| serde_json::from_str(text).ok())
@@ -102,14 +84,11 @@ impl Outcome {
             .verdict
             .as_deref()
             .or(ended.map(|ended| ended.verdict.as_str()));
-        let of_run = word.and_then(Verdict::named);
-        // A run may expect that its system is convicted.
-        let verdict = of_run.unwrap_or(match file.validity.as_deref() {
-            Some("invalid") => Verdict::Failed,
-            Some("valid") => Verdict::Passed,
-            _ => Verdict::Unknown,
-        });
-        let message = file.message.or_else(|| ended?.message.clone());
+        let of_run = word.and_then(|word| serde_json::from_value::<Verdict>(word.into()).ok());
+        let verdict = of_run.unwrap_or_else(|| verdict_of_checker(file.validity.as_deref()));
+        // A hunt may have revised the verdict after the last event.
+        let current = ended.filter(|ended| Some(ended.verdict.as_str()) == word);
+        let message = file.message.or_else(|| current?.message.clone());
         // The checker's reason does not explain a run that failed in another way, and it does not count the lost writes.
         let is_explained = file.validity.as_deref() == Some("invalid") && lost.is_none();
         let reasons = match verdict == Verdict::Passed || is_explained {
@@ -130,6 +109,7 @@ impl Outcome {
         let command = words(&file.command);
         Outcome {
             verdict,
+            conclusion,
             reason,
             scenario: file.scenario,
             duration_ms: file.duration_ms.or_else(|| ended?.duration_ms),

@@ -2,14 +2,16 @@
 
 use std::{collections::HashSet, fmt::Write as _};
 
+use mvm_verdict::Verdict;
+
 use crate::{
-    Inputs, Log, branches, coverage, data,
+    Inputs, Log, branches, conclusion, coverage, data,
     events::Story,
     exits,
     findings::{self, Finding, Layout, Role, Rows},
     focus::Focus,
     history::{End, History, Operation},
-    outcome::{Outcome, Verdict},
+    outcome::{Outcome, sign},
     properties,
     text::{counted, duration, escape, folded, grouped, link},
     workload::{Workload, command},
@@ -76,7 +78,7 @@ pub(crate) fn render_run(
         true => "",
         false => findings::STYLE,
     };
-    let tab = format!("{} {title}: {}", verdict.sign(), verdict.word());
+    let tab = format!("{} {title}: {}", sign(verdict), verdict.word());
     let mut page = start(&tab, style, "'unsafe-inline'");
     page += &head(&title, &outcome, lost);
     page += &objections(&history, &outcome, &findings);
@@ -134,18 +136,23 @@ fn head(title: &str, outcome: &Outcome, lost: Option<u64>) -> String {
         let writes = counted(count, "acknowledged write", "acknowledged writes");
         format!("<p class=\"reason lost\">The final reads miss {writes}.</p>\n")
     });
-    let remarks = outcome.remarks.iter();
-    let remarks: String = remarks
-        .map(|remark| format!("<p class=\"reason gap\">{}</p>\n", escape(remark)))
-        .collect();
+    let mut reasons = String::new();
+    if outcome.conclusion.decisive().is_none() {
+        reasons += &format!("<p class=\"reason\">{}</p>\n", escape(&outcome.reason));
+    }
+    if outcome.conclusion.is_empty() {
+        for remark in &outcome.remarks {
+            reasons += &format!("<p class=\"reason gap\">{}</p>\n", escape(remark));
+        }
+    }
+    reasons += &conclusion::list(&outcome.conclusion);
     format!(
         "<header class=\"{}\">\n<p class=\"verdict\" id=\"verdict\"><span aria-hidden=\"true\">{}</span> {}</p>\n\
-         <h1>{title}</h1>\n{}<p class=\"reason\">{}</p>\n{remarks}</header>\n",
+         <h1>{title}</h1>\n{}{reasons}</header>\n",
         verdict.word().replace(' ', "-"),
-        verdict.sign(),
+        sign(verdict),
         verdict.word(),
         lost.unwrap_or_default(),
-        escape(&outcome.reason)
     )
 }
 
@@ -216,12 +223,16 @@ fn objections(history: &History, outcome: &Outcome, findings: &[Finding]) -> Str
     format!("<section id=\"violation\">\n<h2>{title}</h2>\n{content}</section>\n")
 }
 
-/// The lines of the explanation that belong to no finding, nor to a crash in the head.
+/// The lines of the explanation that belong to no finding, and are not in the head.
 fn explanation(outcome: &Outcome, findings: &[Finding]) -> String {
     fn bare(line: &str) -> &str {
         line.trim().trim_end_matches(':')
     }
     let mut shown: HashSet<&str> = findings.iter().flat_map(Finding::lines).map(bare).collect();
+    for finding in outcome.conclusion.findings() {
+        shown.extend(finding.evidence.message.lines().map(bare));
+        shown.extend(finding.evidence.details.iter().map(|line| bare(line)));
+    }
     if !outcome.exits.is_empty() {
         shown.extend(outcome.reason.lines().map(bare));
     }

@@ -70,7 +70,7 @@ fn a_failure_hides_no_other_test() {
         "tests=\"5\" skipped=\"0\" failures=\"1\" errors=\"2\"",
         "<testcase name=\"a step\" classname=\"bad\"",
         "<testcase name=\"the run\" classname=\"trouble\"",
-        "type=\"failed\"",
+        "type=\"assertion\"",
     ] {
         assert!(junit.contains(part), "{part} in {junit}");
     }

@@ -1,4 +1,6 @@
 //! Events as JUnit XML, which CI systems show: a run is a suite, a step or a property is a case.
+//!
+//! Cases follow the run's verdict, since a failure may be caught, allowed or excused later.
 
 use std::{
     panic::{RefUnwindSafe, UnwindSafe},
@@ -7,11 +9,13 @@ use std::{
 };
 
 use mvm_property::{Properties, Status};
-use mvm_verdict::Verdict;
+use mvm_verdict::{Code, Evidence, Verdict};
 use parking_lot::Mutex;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
-use crate::event::{Event, Listener, StepOutcome};
+use crate::event::{Event, EventDetails, Listener, StepOutcome, TimedEvent};
+
+const RUN_CASE: &str = "the run";
 
 /// A JUnit report that collects one suite per run.
 #[derive(Clone, Default)]
@@ -27,38 +31,27 @@ impl Junit {
     /// Returns a listener that adds one run as a suite under this name.
     pub fn listener(&self, name: &str) -> Listener {
         let suites = Arc::clone(&self.suites);
-        let mut suite = TestSuite::new(name);
+        let name = name.to_owned();
+        let mut steps = Vec::new();
         Box::new(move |stamped| match &stamped.event {
             // A run that cannot reach its saved state starts again.
-            Event::RunStarted { .. } => suite = TestSuite::new(suite.name.clone()),
-            Event::StepEnded {
-                step,
-                outcome,
-                duration_ms,
-            } => {
-                let status = match outcome {
-                    StepOutcome::Passed => TestCaseStatus::success(),
-                    StepOutcome::Failed { verdict, message } => non_success(*verdict, message),
-                };
-                add(&mut suite, step, status, *duration_ms);
-            }
+            Event::RunStarted { .. } => steps.clear(),
+            Event::StepEnded { .. } => steps.push(stamped.clone()),
             Event::RunEnded {
                 verdict,
                 message,
                 duration_ms,
             } => {
-                let has_failed_case = suite.failures + suite.errors > 0;
-                // Add a case for the run itself if it has no steps, or failed outside of them.
-                if suite.tests == 0 || (*verdict != Verdict::Passed && !has_failed_case) {
-                    let status = match verdict {
-                        Verdict::Passed => TestCaseStatus::success(),
-                        verdict => non_success(*verdict, message.as_deref().unwrap_or_default()),
-                    };
-                    add(&mut suite, "the run", status, *duration_ms);
+                let run = CaseResult::new(*verdict, message.as_deref(), &stamped.details);
+                let mut suite = TestSuite::new(name.as_str());
+                let is_shown = add_steps(&mut suite, &steps, &run);
+                let has_text = *verdict != Verdict::Passed || !run.text.is_empty();
+                if steps.is_empty() || has_text && !is_shown {
+                    add(&mut suite, run.case(RUN_CASE), *duration_ms);
                 }
-                add_properties(&mut suite, &stamped.details.properties);
+                add_properties(&mut suite, &stamped.details.properties, *verdict);
                 suite.set_time(Duration::from_millis(*duration_ms));
-                suites.lock().push(suite.clone());
+                suites.lock().push(suite);
             }
             _ => {}
         })
@@ -66,14 +59,29 @@ impl Junit {
 
     /// Adds a run that failed to start.
     pub fn add_unbegun(&self, name: &str, message: &str) {
+        let verdict = Evidence::new(Code::TestError, message)
+            .conclusion()
+            .verdict();
+        let status = non_success(verdict, verdict.word(), message);
         let mut suite = TestSuite::new(name);
-        add(
-            &mut suite,
-            "the run",
-            non_success(Verdict::Unknown, message),
-            0,
-        );
+        add(&mut suite, TestCase::new(RUN_CASE, status), 0);
         self.suites.lock().push(suite);
+    }
+
+    /// Skips the unsuccessful cases of the last suite with this name, whose run the lab spoiled.
+    pub fn mark_repeated(&self, name: &str) {
+        let mut suites = self.suites.lock();
+        let Some(suite) = suites.iter_mut().rfind(|suite| suite.name.as_str() == name) else {
+            return;
+        };
+        for case in &mut suite.test_cases {
+            if let TestCaseStatus::NonSuccess { description, .. } = &case.status {
+                let text = format!("repeated: {}", description.as_deref().unwrap_or_default());
+                case.status = described(TestCaseStatus::skipped(), &text);
+                suite.skipped += 1;
+            }
+        }
+        (suite.failures, suite.errors) = (0, 0);
     }
 
     /// Returns the suites of all runs that have ended.
@@ -91,33 +99,107 @@ impl Junit {
     }
 }
 
-fn add(suite: &mut TestSuite, name: &str, status: TestCaseStatus, duration_ms: u64) {
-    let mut case = TestCase::new(name, status);
+/// The conclusion of a run, in the terms of a case.
+struct CaseResult {
+    verdict: Verdict,
+    /// The decisive code, or else the verdict's word.
+    kind: &'static str,
+    message: String,
+    /// The whole conclusion. It is empty for a pass without remarks.
+    text: String,
+}
+
+impl CaseResult {
+    /// `message` may continue the conclusion's, as with a hunt's commands, or be the whole text.
+    fn new(verdict: Verdict, message: Option<&str>, details: &EventDetails) -> CaseResult {
+        let conclusion = &details.conclusion;
+        let own = conclusion.message();
+        let text = if conclusion.is_empty() {
+            // Events of the released API have no conclusion.
+            let remarks = details.remarks.iter().map(String::as_str);
+            Vec::from_iter(message.into_iter().chain(remarks)).join("\n")
+        } else {
+            let (whole, message) = (conclusion.to_string(), message.unwrap_or_default());
+            let rest = message
+                .strip_prefix(&whole)
+                .or_else(|| message.strip_prefix(own.as_deref()?));
+            format!(
+                "{whole}\n{}",
+                rest.unwrap_or(message).trim_start_matches('\n')
+            )
+            .trim_end()
+            .to_owned()
+        };
+        let code = conclusion.decisive().map(|finding| finding.evidence.code);
+        CaseResult {
+            verdict,
+            kind: code.map_or(verdict.word(), Code::name),
+            message: own.unwrap_or_else(|| text.clone()),
+            text,
+        }
+    }
+
+    fn case(&self, name: &str) -> TestCase {
+        let mut case = TestCase::new(name, TestCaseStatus::success());
+        if self.verdict != Verdict::Passed {
+            case.status = non_success(self.verdict, self.kind, &self.message);
+            case.status.set_description(self.text.as_str());
+        } else if !self.text.is_empty() {
+            case.set_system_out(self.text.as_str());
+        }
+        case
+    }
+}
+
+/// Returns whether the error of a step ended the run. That step shows the run's conclusion.
+fn add_steps(suite: &mut TestSuite, steps: &[TimedEvent], run: &CaseResult) -> bool {
+    let mut is_shown = false;
+    for TimedEvent { event, details, .. } in steps {
+        let Event::StepEnded {
+            step,
+            outcome,
+            duration_ms,
+        } = event
+        else {
+            continue;
+        };
+        let error = match outcome {
+            StepOutcome::Passed => None,
+            StepOutcome::Failed { message, .. } => Some(message.trim_end()),
+        };
+        let case = match error.filter(|_| details.conclusion.is_empty()) {
+            // It passed, or it is an episode of a merge, which has its own conclusion.
+            None => CaseResult::new(details.conclusion.verdict(), error, details).case(step),
+            Some(error) if run.verdict != Verdict::Passed && run.text.contains(error) => {
+                is_shown = true;
+                run.case(step)
+            }
+            Some(error) => TestCase::new(step.as_str(), non_success(run.verdict, run.kind, error)),
+        };
+        add(suite, case, *duration_ms);
+    }
+    is_shown
+}
+
+fn add(suite: &mut TestSuite, mut case: TestCase, duration_ms: u64) {
     case.set_classname(suite.name.clone());
     case.set_time(Duration::from_millis(duration_ms));
     suite.add_test_case(case);
 }
 
 /// Skips the properties that neither passed nor fail the run.
-fn add_properties(suite: &mut TestSuite, properties: &Properties) {
+fn add_properties(suite: &mut TestSuite, properties: &Properties, verdict: Verdict) {
     for property in properties.iter() {
         let text = property.to_string();
         let status = match property.status {
             Status::Passed => TestCaseStatus::success(),
-            Status::Violated => non_success(Verdict::Failed, &text),
+            Status::Violated => non_success(verdict, Code::Property.name(), &text),
             Status::KnownFailure | Status::Unreached | Status::Excused => {
-                let mut status = TestCaseStatus::skipped();
-                status.set_message(headline(&text));
-                status.set_description(text.as_str());
-                status
+                described(TestCaseStatus::skipped(), &text)
             }
         };
-        add(
-            suite,
-            &format!("{}: {}", property.kind, property.name),
-            status,
-            0,
-        );
+        let name = format!("{}: {}", property.kind, property.name);
+        add(suite, TestCase::new(name, status), 0);
     }
     let caveats = properties.caveats();
     if !caveats.is_empty() {
@@ -125,15 +207,21 @@ fn add_properties(suite: &mut TestSuite, properties: &Properties) {
     }
 }
 
-/// Maps a failed test to a JUnit failure, and any other unsuccessful verdict to an error.
-fn non_success(verdict: Verdict, message: &str) -> TestCaseStatus {
-    let kind = match verdict {
-        Verdict::Failed => NonSuccessKind::Failure,
-        _ => NonSuccessKind::Error,
+/// Returns the status of a case that did not succeed, in a run with this verdict.
+fn non_success(verdict: Verdict, kind: &str, message: &str) -> TestCaseStatus {
+    let mut status = match verdict {
+        Verdict::Passed => return described(TestCaseStatus::skipped(), message),
+        Verdict::Failed => TestCaseStatus::non_success(NonSuccessKind::Failure),
+        Verdict::Unknown | Verdict::Unfit | Verdict::Interrupted => {
+            TestCaseStatus::non_success(NonSuccessKind::Error)
+        }
     };
-    let mut status = TestCaseStatus::non_success(kind);
+    status.set_type(kind);
+    described(status, message)
+}
+
+fn described(mut status: TestCaseStatus, message: &str) -> TestCaseStatus {
     status.set_message(headline(message));
-    status.set_type(verdict.word());
     status.set_description(message);
     status
 }
@@ -149,8 +237,9 @@ fn headline(message: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use mvm_verdict::{Policy, Scope, decide};
+
     use super::*;
-    use crate::event::{EventDetails, TimedEvent};
 
     fn step(name: &str, outcome: StepOutcome) -> Event {
         Event::StepEnded {
@@ -239,6 +328,59 @@ mod tests {
                 r#"<testcase name="ping" classname="net" time="1.500">"#,
                 r#"<failure message="1 &lt; 2" type="failed">1 &lt; 2</failure>"#,
             ],
+        );
+    }
+
+    #[test]
+    fn a_failed_step_and_a_violated_property_follow_the_conclusion() {
+        let mut properties = Properties::default();
+        let assertion = mvm_property::Assertion {
+            name: "a".to_owned(),
+            kind: mvm_property::Kind::Always,
+            location: None,
+            condition: Some(false),
+            details: serde_json::Value::Null,
+        };
+        properties.record("n1", 0, assertion);
+        let evidence = [
+            Evidence::new(Code::Exit, "db exited"),
+            Evidence::broken("wrong"),
+            Evidence::new(Code::OutOfMemory, "no memory"),
+        ];
+        for (count, expected) in [
+            (1, r#"tests="3" skipped="2" errors="0" failures="0""#),
+            (2, r#"tests="2" skipped="0" errors="0" failures="2""#),
+            (3, r#"tests="2" skipped="0" errors="2" failures="0""#),
+        ] {
+            let conclusion = decide(&evidence[..count], &Policy::default(), Scope::Whole);
+            let outcome = StepOutcome::Failed {
+                verdict: Verdict::Failed,
+                message: "wrong".to_owned(),
+            };
+            let junit = Junit::default();
+            let mut listener = junit.listener("db");
+            listener(&TimedEvent {
+                at_ms: 0.0,
+                event: step("check", outcome),
+                details: EventDetails::default(),
+            });
+            listener(&TimedEvent::run_ended(&conclusion, &properties, 0));
+            let xml = junit.xml().unwrap();
+            assert!(xml.contains(expected), "{xml}");
+            assert!(xml.contains(&conclusion.to_string()), "{xml}");
+            assert_eq!(xml.contains(r#"type="assertion""#), count > 1, "{xml}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_episode_is_skipped() {
+        let junit = Junit::default();
+        junit.add_unbegun("episode 1", "QEMU died");
+        junit.mark_repeated("episode 1");
+        let xml = junit.xml().unwrap();
+        assert!(
+            xml.contains(r#"skipped="1" errors="0""#) && !xml.contains("<error"),
+            "{xml}"
         );
     }
 

@@ -8,12 +8,17 @@ use mvm_topology::JOURNAL;
 use mvm_verdict::Verdict;
 
 use crate::{
-    event::{Event, Listener, LogLevel, MachineState, ServiceState, StepOutcome, TimedEvent},
+    event::{
+        Event, EventDetails, Listener, LogLevel, MachineState, ServiceState, StepOutcome,
+        TimedEvent,
+    },
     run_folder::shell_line,
 };
 
 /// Commands are truncated to this length.
 const COMMAND_CHARACTERS_MAX: usize = 160;
+/// The error of a step is cut after this many lines. The conclusion or the report has all of them.
+const STEP_LINES_MAX: usize = 8;
 
 /// Whether output is coloured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,8 +160,7 @@ impl TerminalReporter {
                 if !properties.is_empty() {
                     self.line(&properties.brief());
                 }
-                let remarks = &stamped.details.remarks;
-                self.ended(*verdict, message.as_deref(), remarks, *duration_ms);
+                self.ended(*verdict, message.as_deref(), &stamped.details, *duration_ms);
             }
         }
     }
@@ -214,7 +218,13 @@ impl TerminalReporter {
             StepOutcome::Failed { verdict, message } => {
                 let word = self.paint(*verdict, "NOT OK");
                 self.line(&format!("{seconds}  {word}  {step}"));
-                self.line(&indent(message));
+                let mut lines = message.lines();
+                for line in lines.by_ref().take(STEP_LINES_MAX) {
+                    self.line(&format!("    {line}"));
+                }
+                if lines.next().is_some() {
+                    self.line("    ...");
+                }
             }
         }
     }
@@ -223,7 +233,7 @@ impl TerminalReporter {
         &mut self,
         verdict: Verdict,
         message: Option<&str>,
-        remarks: &[String],
+        details: &EventDetails,
         duration_ms: u64,
     ) {
         for (_, bar) in std::mem::take(&mut self.machines) {
@@ -235,7 +245,11 @@ impl TerminalReporter {
         }
         let word = self.paint(verdict, verdict.word());
         let first = format!("{word} in {:.1} s", seconds(duration_ms));
-        if let Some(message) = message {
+        let remarks = details.remarks.as_slice();
+        // Events of the released API have no conclusion.
+        if !details.conclusion.is_empty() {
+            self.line(&details.conclusion.text(&first));
+        } else if let Some(message) = message {
             self.line(&first);
             self.line(&indent(message));
             for remark in remarks {
@@ -322,4 +336,38 @@ fn indent(text: &str) -> String {
 
 fn seconds(milliseconds: u64) -> f64 {
     milliseconds as f64 / 1000.0
+}
+
+#[cfg(test)]
+mod tests {
+    use mvm_property::Properties;
+    use mvm_verdict::Evidence;
+
+    use super::*;
+
+    #[test]
+    fn the_last_lines_are_the_whole_conclusion() {
+        let message = "a line\n".repeat(STEP_LINES_MAX) + "the end";
+        let conclusion = Evidence::broken(&message).conclusion();
+        let ended = TimedEvent::run_ended(&conclusion, &Properties::default(), 2000);
+        let step = Event::StepEnded {
+            step: "check".to_owned(),
+            outcome: StepOutcome::Failed {
+                verdict: conclusion.verdict(),
+                message,
+            },
+            duration_ms: 0,
+        };
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut listener = terminal(file.reopen().unwrap(), Colours::Off, None);
+        listener(&TimedEvent {
+            event: step,
+            ..ended.clone()
+        });
+        listener(&ended);
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        let whole = conclusion.text("failed in 2.0 s");
+        assert!(text.trim_end().ends_with(&whole), "{text}");
+        assert_eq!(text.matches("the end").count(), 1, "{text}");
+    }
 }

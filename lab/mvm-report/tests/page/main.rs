@@ -7,6 +7,7 @@ mod branches;
 mod browser;
 mod busy;
 mod checks;
+mod conclusion;
 mod documents;
 mod failover;
 mod pictures;
