@@ -85,6 +85,7 @@ impl Settings {
             (None, Some(&(_, model, level))) => Ok(Settings {
                 level,
                 at_least_once: AT_LEAST_ONCE.contains(&name),
+                follows_jepsen: matches!(name, "kafka" | "total-queue"),
                 ..Settings::new(model)
             }),
             (None, None) => Err(NameError::Model(name.to_owned())),

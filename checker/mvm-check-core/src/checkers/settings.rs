@@ -31,6 +31,8 @@ pub struct Settings {
     pub skipped: Vec<String>,
     /// Whether the history is complete. Until then, a missing element may still appear; all else that is found stays true.
     pub has_ended: bool,
+    /// Whether a queue or a stream is valid only if Jepsen's checker would accept it too.
+    pub(super) follows_jepsen: bool,
 }
 
 impl Settings {
@@ -47,6 +49,7 @@ impl Settings {
             ignores_null_reads: false,
             skipped: Vec::new(),
             has_ended: true,
+            follows_jepsen: false,
         }
     }
 }

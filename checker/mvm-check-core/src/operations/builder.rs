@@ -113,6 +113,8 @@ impl Builder {
             has_error: event.error.is_some(),
             error,
             is_final: false,
+            seeks_to_beginning: false,
+            rebalances: None,
             position: Position {
                 index: Some(event.index),
                 line: None,
@@ -190,6 +192,8 @@ impl Builder {
             process: record.process_name,
             function: record.call.name,
             is_final: record.is_final,
+            seeks_to_beginning: record.seeks_to_beginning,
+            rebalances: None,
         });
         self.operations.push(Operation {
             process: record.process,
@@ -223,6 +227,9 @@ impl Builder {
         source.node = record.node.or(source.node.take());
         source.error = record.error;
         source.is_final |= record.is_final;
+        source.seeks_to_beginning |= record.seeks_to_beginning;
+        self.bytes += record.rebalances.as_deref().map_or(0, Value::heap_bytes);
+        source.rebalances = record.rebalances;
         if let Some(key) = record.key.filter(|_| operation.key == Value::Nil) {
             self.bytes += key.heap_bytes();
             operation.key = key;
@@ -247,6 +254,8 @@ pub(super) struct Record {
     pub(super) has_error: bool,
     pub(super) error: Option<Name>,
     pub(super) is_final: bool,
+    pub(super) seeks_to_beginning: bool,
+    pub(super) rebalances: Option<Box<Value>>,
     pub(super) position: Position,
 }
 

@@ -27,6 +27,8 @@ pub(super) struct Entry<'a> {
     pub(super) time: Option<Time>,
     pub(super) error: Option<Cow<'a, [u8]>>,
     pub(super) is_final: bool,
+    pub(super) seeks_to_beginning: bool,
+    pub(super) rebalances: Option<Box<Value>>,
 }
 
 impl Entry<'_> {
@@ -41,6 +43,8 @@ impl Entry<'_> {
         time: None,
         error: None,
         is_final: false,
+        seeks_to_beginning: false,
+        rebalances: None,
     };
 }
 
@@ -212,6 +216,8 @@ impl Entries {
             has_error: entry.error.is_some(),
             error: entry.error.and_then(|error| self.errors.share(&error)),
             is_final,
+            seeks_to_beginning: entry.seeks_to_beginning,
+            rebalances: entry.rebalances,
             position: Position {
                 index: entry.index,
                 line: line.try_into().ok(),

@@ -160,6 +160,10 @@ fn fields<'a>(scanner: &mut Scanner<'a>, entry: &mut Entry<'a>) -> Result<(), St
             b"final?" | b"final" => {
                 entry.is_final |= scanner.value_or_skip()? == Ok(Value::Bool(true));
             }
+            b"seek-to-beginning?" | b"seek-to-beginning" => {
+                entry.seeks_to_beginning |= scanner.value_or_skip()? == Ok(Value::Bool(true));
+            }
+            b"rebalance-log" => entry.rebalances = scanner.value_or_skip()?.ok().map(Box::new),
             _ => scanner.skip()?,
         }
     }

@@ -81,6 +81,10 @@ pub(crate) struct Source {
     pub(crate) function: Option<Name>,
     /// Whether the file marks it as a final read.
     pub(crate) is_final: bool,
+    /// Whether it moves a Kafka consumer to the beginning of its partitions.
+    pub(crate) seeks_to_beginning: bool,
+    /// The `rebalance-log` of a Kafka consumer: a list of maps with `keys`.
+    pub(crate) rebalances: Option<Box<Value>>,
 }
 
 /// Who defined the format of a history.

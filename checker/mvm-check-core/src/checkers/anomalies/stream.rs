@@ -76,6 +76,16 @@ pub(in crate::checkers) enum StreamViolation {
         other_offset: u64,
         other_value: Value,
     },
+    /// A value has a lower offset than one that its transaction sent before it.
+    #[serde(rename = "reordered-sends")]
+    ReorderedSteps {
+        offset: u64,
+        value: Value,
+        other_offset: u64,
+        other_value: Value,
+    },
+    /// A transaction polled its own send.
+    PrecommittedRead { offset: u64, value: Value },
     /// A gap covers an event whose send began after the gap was announced.
     FalseGap { offset: u64, value: Value, gap: u64 },
 }

@@ -35,7 +35,7 @@ pub(super) fn check(
         DataModel::UniqueIds | DataModel::IncreasingIds => {
             ids::check(&objects, settings, &mut analysis)
         }
-        _ => queue::check(&objects, settings, limits, &mut analysis),
+        _ => queue::check(history, &objects, settings, limits, &mut analysis),
     }?;
     Ok(analysis)
 }

@@ -18,7 +18,10 @@ pub(super) fn name(detail: &StreamAnomaly) -> Name {
         Violation::InventedEvent { .. } => ("invented event", "invented events"),
         Violation::ConflictingOffset { .. } => ("conflicting offset", "conflicting offsets"),
         Violation::DuplicateEvent { .. } => ("duplicate event", "duplicate events"),
-        Violation::ReorderedSends { .. } => ("reordered sends", "cases of reordered sends"),
+        Violation::ReorderedSends { .. } | Violation::ReorderedSteps { .. } => {
+            ("reordered sends", "cases of reordered sends")
+        }
+        Violation::PrecommittedRead { .. } => ("precommitted read", "precommitted reads"),
         Violation::FalseGap { .. } => ("false gap", "false gaps"),
     };
     Name { one, several }
@@ -123,6 +126,20 @@ fn conclusion(violation: &Violation) -> String {
             "{} was in the stream before {} was sent, which got the lower offset {offset}",
             event(other_value, other_offset),
             short(value)
+        ),
+        Violation::ReorderedSteps {
+            offset,
+            value,
+            other_offset,
+            other_value,
+        } => format!(
+            "one transaction sent {} and then {}, which got the lower offset {offset}",
+            event(other_value, other_offset),
+            short(value)
+        ),
+        Violation::PrecommittedRead { offset, value } => format!(
+            "the transaction polled its own send of {} before it committed",
+            event(value, offset)
         ),
         Violation::FalseGap { offset, value, gap } => format!(
             "the poll announced that the events before offset {gap} were gone, but {} was sent \

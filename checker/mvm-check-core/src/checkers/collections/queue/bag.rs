@@ -87,8 +87,11 @@ impl<'a> Bag<'a> {
     pub(super) fn is_null_ambiguous(&self) -> bool {
         let null = self.places.get(&Value::Nil);
         null.is_some_and(|place| !self.elements[*place].enqueues.is_empty())
-            && (self.all(Function::Dequeue, Outcome::Ok))
-                .any(|dequeue| dequeue.answer == Value::Nil)
+            && self.has_null_dequeue()
+    }
+
+    pub(super) fn has_null_dequeue(&self) -> bool {
+        (self.all(Function::Dequeue, Outcome::Ok)).any(|dequeue| dequeue.answer == Value::Nil)
     }
 
     pub(super) fn check(&self, settings: &Settings, analysis: &mut Analysis) -> Balance {
@@ -209,8 +212,12 @@ impl<'a> Element<'a> {
         let matched = acknowledged()
             .take_while(|enqueue| deliveries.any(|delivery| enqueue.called < delivery.returned))
             .count();
-        // Where deliveries may repeat, they cannot be told apart, and one counts for all enqueues of its value.
+        // Where deliveries may repeat, they cannot be told apart, and one counts for all enqueues
+        // of its value. Jepsen requires one for each, at any time.
         let most = match settings.at_least_once {
+            true if settings.follows_jepsen => {
+                acknowledged().count().saturating_sub(self.deliveries.len())
+            }
             true => usize::from(self.deliveries.is_empty()),
             false => usize::MAX,
         };

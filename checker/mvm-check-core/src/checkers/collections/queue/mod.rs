@@ -16,10 +16,11 @@ use super::{
 };
 use crate::{
     checkers::{Analysis, CheckError, DataModel, Limits, Settings},
-    operations::{Function, Operation, Outcome, Value},
+    operations::{Dialect, Function, History, Operation, Outcome, Value},
 };
 
 pub(super) fn check(
+    history: &History,
     objects: &[Object<'_>],
     settings: &Settings,
     limits: &Limits<'_>,
@@ -36,6 +37,9 @@ pub(super) fn check(
             summary.null_elements.add(object, 0);
             continue;
         }
+        if settings.follows_jepsen && history.dialect == Dialect::Jepsen && bag.has_null_dequeue() {
+            summary.null_dequeues.add(object, 0);
+        }
         let balance = bag.check(settings, analysis);
         summary.add_remainder(object, balance.remainder);
         summary.redelivered += balance.redelivered;
@@ -47,7 +51,7 @@ pub(super) fn check(
             summary.add_order(object, order, balance.remainder);
         }
     }
-    summary.report(analysis);
+    summary.report(settings, analysis);
     let mut operations = objects.iter().flat_map(|object| &object.operations);
     if !operations.any(|operation| moves_element(operation)) {
         let cause = "no enqueue was acknowledged and no element was delivered";
@@ -82,6 +86,7 @@ struct Summary<'a> {
     order_needs_unknown_drain: Tally<'a>,
     order_unchecked: Tally<'a>,
     null_elements: Tally<'a>,
+    null_dequeues: Tally<'a>,
     out_of_time: Tally<'a>,
     search_too_long: Tally<'a>,
     search_too_large: Tally<'a>,
@@ -112,7 +117,7 @@ impl<'a> Summary<'a> {
         }
     }
 
-    fn report(&self, analysis: &mut Analysis) {
+    fn report(&self, settings: &Settings, analysis: &mut Analysis) {
         self.undrained.doubt(analysis, |count| format!(
             "{} never dequeued, and no successful drain began after the last acknowledged enqueue; end the test with a drain",
             elements_were(count)
@@ -134,6 +139,11 @@ impl<'a> Summary<'a> {
                 &self.null_elements,
                 "null was enqueued, so a dequeue of null may mean that element or an empty queue; enqueue other values",
             ),
+            (
+                &self.null_dequeues,
+                "a dequeue succeeded with nil, which Jepsen takes for an unexpected element; if \
+                 nil means an empty queue, use --model queue --at-least-once",
+            ),
             (&self.out_of_time, OUT_OF_TIME),
             (
                 &self.search_too_long,
@@ -147,7 +157,14 @@ impl<'a> Summary<'a> {
             tally.doubt(analysis, |_| reason.to_owned());
         }
         analysis.excused_elements = self.excused;
-        if self.excused > 0 {
+        if self.excused > 0 && settings.follows_jepsen {
+            let reason = format!(
+                "{} never delivered: either lost, as Jepsen assumes, or taken by dequeues of \
+                 unknown outcome; to decide, run a test that only enqueues until its drain",
+                elements_were(self.excused)
+            );
+            analysis.doubt(&Value::Nil, self.excused, reason);
+        } else if self.excused > 0 {
             analysis.note(format!(
                 "{} never delivered, but may have been taken by dequeues of unknown outcome",
                 elements_were(self.excused)

@@ -76,9 +76,15 @@ fn focus(violation: &Violation) -> (ItemKind, [u64; 2]) {
             offset, reached, ..
         } => (ItemKind::Event, [offset, reached.offset]),
         Violation::RepeatedEvent { offset, .. }
+        | Violation::PrecommittedRead { offset, .. }
         | Violation::InventedEvent { offset, .. }
         | Violation::ConflictingOffset { offset, .. } => (ItemKind::Event, [offset; 2]),
         Violation::DuplicateEvent {
+            offset,
+            other_offset,
+            ..
+        }
+        | Violation::ReorderedSteps {
             offset,
             other_offset,
             ..

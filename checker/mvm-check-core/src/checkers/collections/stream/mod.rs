@@ -2,9 +2,13 @@
 //!
 //! Offsets show the order, so there is no search. [`log`] merges all results into one log,
 //! [`polls`] compares each poll with it, and [`sends`] compares it with the order of the sends.
-//! A poll may lag without bound, so no finding depends on the end of the history.
+//! A poll may lag without bound, so none of their findings depends on the end of the history.
+//! [`kafka`] adds the rules of Jepsen's checker for the histories of its Kafka workload.
 
+mod client;
+mod cycles;
 mod excerpt;
+mod kafka;
 mod log;
 mod parse;
 mod polls;
@@ -12,17 +16,19 @@ mod sends;
 
 use mvm_text::counted;
 
-use self::log::{Log, Senders};
+use self::{
+    kafka::KafkaRules,
+    log::{Log, Senders},
+};
 use super::{OUT_OF_TIME, doubt_unchecked, in_order};
 use crate::{
     checkers::{
         Analysis, CheckError, Limits, Settings, Validity,
         anomalies::{ItemKind, Reached, StreamAnomaly, StreamViolation},
         hashing::QuickSet,
-        operation_names,
         text::short,
     },
-    operations::{History, Operation, Outcome, Value},
+    operations::{Function, History, Operation, Outcome, Value},
 };
 
 pub(in crate::checkers) fn check(
@@ -33,6 +39,9 @@ pub(in crate::checkers) fn check(
     let mut analysis = Analysis::of(history.operations.len());
     let streams = parse::streams(history)?;
     let senders = Senders::of(&streams);
+    let is_kafka = settings.follows_jepsen
+        || (history.operations.iter()).any(|operation| operation.function == Function::Txn);
+    let mut kafka = is_kafka.then(|| KafkaRules::new(history, &streams));
     let mut undelivered = Undelivered::default();
     for stream in &streams {
         if limits.is_over() {
@@ -53,6 +62,9 @@ pub(in crate::checkers) fn check(
         let log = Log::merge(&mut check, &senders);
         let observed = polls::check(&mut check, &log);
         sends::check(&mut check, &log, observed);
+        if let Some(kafka) = &mut kafka {
+            kafka.check(&mut check, &log);
+        }
         for anomaly in &mut analysis.anomalies[first..] {
             excerpt::add(anomaly, stream, &log);
         }
@@ -64,20 +76,26 @@ pub(in crate::checkers) fn check(
     {
         doubt_unchecked("no poll delivered an event", settings, &mut analysis);
     }
-    if settings.has_ended && analysis.validity() != Validity::Invalid {
-        undelivered.explain(&mut analysis);
-        if operation_names(history).contains("txn") {
-            analysis.note("the isolation of transactions was not checked".to_owned());
-        }
+    if analysis.validity() == Validity::Invalid {
+        return Ok(analysis);
+    }
+    if let Some(kafka) = kafka {
+        kafka.explain(history, &mut analysis);
+    }
+    if settings.has_ended {
+        undelivered.explain(is_kafka, &mut analysis);
     }
     Ok(analysis)
 }
 
-/// The sends and the successful polls of one key, in the order of their invocations.
+/// The sends and the polls of one key, in the order of their invocations.
 struct Stream<'a> {
     key: &'a Value,
     sends: Vec<Sent<'a>>,
+    /// The successful polls.
     polls: Vec<Poll<'a>>,
+    /// The results that Kafka transactions got before they failed or timed out.
+    tentative_polls: Vec<Poll<'a>>,
 }
 
 struct Sent<'a> {
@@ -85,6 +103,10 @@ struct Sent<'a> {
     value: &'a Value,
     /// The offset in its acknowledgement.
     offset: Option<u64>,
+    /// The offset that it got before its transaction failed or timed out.
+    tentative_offset: Option<u64>,
+    /// The place of the send that Jepsen expects to have a lower offset.
+    previous: Option<usize>,
 }
 
 struct Poll<'a> {
@@ -93,6 +115,10 @@ struct Poll<'a> {
     subscription: Option<&'a Value>,
     /// The first offset wanted, if the history shows it.
     from: Option<u64>,
+    /// The offset at which Jepsen expects it to continue.
+    expected: Option<u64>,
+    /// Whether it has the first items after a seek to the beginning.
+    follows_seek: bool,
     items: Vec<Item<'a>>,
 }
 
@@ -107,14 +133,17 @@ struct Item<'a> {
 impl<'a> Stream<'a> {
     /// Returns the items of one kind, each with its poll.
     fn items(&self, kind: ItemKind) -> impl Iterator<Item = Sighting<'a>> {
-        self.polls.iter().flat_map(move |poll| {
-            let items = poll.items.iter().filter(move |item| item.kind == kind);
-            items.map(|item| Sighting {
-                offset: item.offset,
-                value: item.value,
-                by: poll.operation,
-            })
-        })
+        self.polls.iter().flat_map(move |poll| poll.sightings(kind))
+    }
+
+    fn all_polls(&self) -> impl Iterator<Item = &Poll<'a>> {
+        self.polls.iter().chain(&self.tentative_polls)
+    }
+
+    fn delivered(&self) -> QuickSet<&'a Value> {
+        self.items(ItemKind::Event)
+            .map(|event| event.value)
+            .collect()
     }
 
     fn acknowledged(&self) -> impl Iterator<Item = &Sent<'a>> {
@@ -127,6 +156,17 @@ impl<'a> Stream<'a> {
         sends
             .map(|sent| sent.value)
             .find(|value| !values.insert(*value))
+    }
+}
+
+impl<'a> Poll<'a> {
+    fn sightings(&self, kind: ItemKind) -> impl Iterator<Item = Sighting<'a>> {
+        let items = self.items.iter().filter(move |item| item.kind == kind);
+        items.map(|item| Sighting {
+            offset: item.offset,
+            value: item.value,
+            by: self.operation,
+        })
     }
 }
 
@@ -198,10 +238,7 @@ struct Undelivered {
 
 impl Undelivered {
     fn count(&mut self, stream: &Stream<'_>) {
-        let delivered: QuickSet<_> = stream
-            .items(ItemKind::Event)
-            .map(|event| event.value)
-            .collect();
+        let delivered = stream.delivered();
         let gap = stream.items(ItemKind::Gap).max_by_key(|gap| gap.offset);
         let unanchored = stream.polls.iter().filter(|poll| poll.from.is_none());
         let start = unanchored
@@ -222,15 +259,24 @@ impl Undelivered {
         }
     }
 
-    fn explain(&self, analysis: &mut Analysis) {
+    fn explain(&self, is_kafka: bool, analysis: &mut Analysis) {
         let events = |count: usize| counted(count, "acknowledged event", "acknowledged events");
         if self.suspect > 0 {
             let reason = format!(
                 "polls delivered later offsets, but never {}; that is a loss if a consumer read \
-                 from the beginning, which the checker cannot see",
+                 from the beginning, which the history does not show",
                 events(self.suspect)
             );
             analysis.doubt(&Value::Nil, self.suspect, reason);
+        } else if is_kafka && self.all > 0 {
+            let reason = format!(
+                "no poll delivered {} of {}: either lost or late (Jepsen's unseen); end the test \
+                 with polls until all have arrived, or check history.txt if the final polls have \
+                 no results here",
+                self.all,
+                events(self.acknowledged)
+            );
+            return analysis.doubt(&Value::Nil, self.all, reason);
         }
         if self.all > 0 {
             analysis.note(format!(

@@ -1,9 +1,12 @@
 //! Reads sends and polls: in our form, and as the micro-operations of Jepsen's Kafka workload.
 
-use super::{Item, Poll, Sent, Stream};
+use super::{
+    Item, Poll, Sent, Stream,
+    client::{Client, Context, partition},
+};
 use crate::{
     checkers::{CheckError, anomalies::ItemKind, hashing::QuickMap, text::short, vocabulary},
-    operations::{Function, History, Operation, Outcome, Value},
+    operations::{Function, History, Operation, Outcome, Source, Value},
 };
 
 /// The error is the value that has the wrong form.
@@ -11,10 +14,18 @@ type Parsed<'a, T> = Result<T, &'a Value>;
 
 pub(super) fn streams(history: &History) -> Result<Vec<Stream<'_>>, CheckError> {
     let mut parser = Parser::default();
+    let context = Context {
+        has_subscriptions: vocabulary::operation_names(history).contains("subscribe"),
+        is_log: history.is_log,
+    };
+    let mut clients = QuickMap::default();
     for (operation, source) in history.operations.iter().zip(&history.sources) {
         let name = vocabulary::name(operation, source);
+        let client = clients
+            .entry(operation.process)
+            .or_insert_with(|| Client::new(context));
         parser
-            .add(operation, name)
+            .add(operation, source, client)
             .map_err(|value| CheckError::Value {
                 function: ["send", "poll"]
                     .into_iter()
@@ -31,23 +42,21 @@ pub(super) fn streams(history: &History) -> Result<Vec<Stream<'_>>, CheckError> 
 struct Parser<'a> {
     streams: Vec<Stream<'a>>,
     places: QuickMap<Value, usize>,
-    /// For each process that has assigned itself partitions, its next offset in each stream. After
-    /// `subscribe` there is none, because a rebalance may move a consumer at any time.
-    positions: QuickMap<u64, QuickMap<usize, u64>>,
 }
 
 impl<'a> Parser<'a> {
-    fn add(&mut self, operation: &'a Operation, name: &str) -> Parsed<'a, ()> {
+    fn add(
+        &mut self,
+        operation: &'a Operation,
+        source: &Source,
+        client: &mut Client,
+    ) -> Parsed<'a, ()> {
         let Operation {
-            key,
-            given,
-            answer,
-            process,
-            ..
+            key, given, answer, ..
         } = operation;
         let is_ok = operation.outcome == Outcome::Ok;
-        match (operation.function, name) {
-            (Function::Txn, _) => self.add_steps(operation)?,
+        match (operation.function, vocabulary::name(operation, source)) {
+            (Function::Txn, _) => self.add_steps(operation, source, client)?,
             (_, "send") => {
                 let place = self.place(key.clone(), key);
                 self.streams[place]
@@ -60,21 +69,26 @@ impl<'a> Parser<'a> {
                     operation,
                     subscription: given.get("subscription"),
                     from: Some(given.get("from").and_then(offset).ok_or(given)?),
+                    expected: None,
+                    follows_seek: false,
                     items: items(answer)?,
                 });
             }
-            (_, "assign") if is_ok => _ = self.positions.insert(*process, QuickMap::default()),
-            (_, "assign" | "subscribe" | "crash") => _ = self.positions.remove(process),
+            (_, name @ ("assign" | "subscribe" | "crash")) => {
+                client.reassign(name, operation, source)
+            }
             _ => {}
         }
-        // After an error, a consumer may have advanced, or returned to its committed offsets.
-        if !is_ok && let Some(positions) = self.positions.get_mut(process) {
-            positions.clear();
-        }
+        client.complete(operation.outcome);
         Ok(())
     }
 
-    fn add_steps(&mut self, operation: &'a Operation) -> Parsed<'a, ()> {
+    fn add_steps(
+        &mut self,
+        operation: &'a Operation,
+        source: &Source,
+        client: &mut Client,
+    ) -> Parsed<'a, ()> {
         let is_ok = operation.outcome == Outcome::Ok;
         let steps = operation.given.as_list().unwrap_or_default();
         let results = if is_ok {
@@ -89,45 +103,66 @@ impl<'a> Parser<'a> {
         for (step, result) in steps.iter().zip(results) {
             match (step.as_list().ok_or(step)?, result.as_list().ok_or(result)?) {
                 ([_, key, value], [_, same, answer]) if key == same => {
-                    let place = self.partition(key);
-                    self.streams[place]
-                        .sends
-                        .push(sent(operation, value, answer)?);
+                    self.add_send(key, sent(operation, value, answer)?, client);
                 }
                 ([_] | [_, _], [_, Value::Map(polled)]) if is_ok => {
                     for (key, events) in polled {
-                        self.add_polled(operation, key, items(events)?);
+                        let polls = client.poll(operation, source, key, &items(events)?);
+                        self.stream(key).polls.extend(polls);
                     }
                 }
-                ([_] | [_, _], [_] | [_, Value::Nil | Value::Map(_)]) => {}
+                // In an old Maelstrom's history.edn, the final polls lack their results.
+                ([_] | [_, _], [_]) => client.doubt_positions(),
+                ([_] | [_, _], [_, Value::Nil | Value::Map(_)]) => {}
                 _ => return Err(result),
             }
+        }
+        if !is_ok {
+            self.add_tentative_results(operation, source, client);
         }
         Ok(())
     }
 
-    fn add_polled(&mut self, operation: &'a Operation, key: &'a Value, items: Vec<Item<'a>>) {
-        let Some(end) = items.iter().map(|item| item.end()).max() else {
-            return;
-        };
-        let place = self.partition(key);
-        let mut from = None;
-        if let Some(positions) = self.positions.get_mut(&operation.process) {
-            from = positions.get(&place).copied();
-            positions.insert(place, end.max(from.unwrap_or(0)));
+    /// Adds the results of an unsuccessful operation, whose completion may have any form.
+    fn add_tentative_results(
+        &mut self,
+        operation: &'a Operation,
+        source: &Source,
+        client: &mut Client,
+    ) {
+        let results = operation.answer.as_list().unwrap_or_default();
+        for result in results.iter().filter_map(Value::as_list) {
+            if let [_, Value::Map(polled)] = result {
+                for (key, events) in polled {
+                    let polls =
+                        client.poll(operation, source, key, &items(events).unwrap_or_default());
+                    self.stream(key).tentative_polls.extend(polls);
+                }
+            } else if let [_, key, answer] = result
+                && let Some(event) = item(answer)
+            {
+                let sends = self.stream(key).sends.iter_mut().rev();
+                let mut own = sends.take_while(|sent| sent.operation.called == operation.called);
+                if let Some(sent) = own.find(|sent| sent.value == event.value) {
+                    sent.tentative_offset = Some(event.offset);
+                }
+            }
         }
-        self.streams[place].polls.push(Poll {
-            operation,
-            subscription: None,
-            from,
-            items,
-        });
     }
 
-    /// In JSON, the key 3 of a send is `"3"` in the map that a poll returns.
-    fn partition(&mut self, key: &'a Value) -> usize {
-        let name = key.as_text().map_or_else(|| key.to_string(), str::to_owned);
-        self.place(Value::text(name), key)
+    fn add_send(&mut self, key: &'a Value, mut sent: Sent<'a>, client: &mut Client) {
+        let sends = &mut self.stream(key).sends;
+        sent.previous = match sent.operation.outcome {
+            Outcome::Ok | Outcome::Info => client.send(key, sends.len()),
+            Outcome::Fail => (sends.len().checked_sub(1))
+                .filter(|last| sends[*last].operation.called == sent.operation.called),
+        };
+        sends.push(sent);
+    }
+
+    fn stream(&mut self, key: &'a Value) -> &mut Stream<'a> {
+        let place = self.place(Value::text(partition(key)), key);
+        &mut self.streams[place]
     }
 
     fn place(&mut self, identity: Value, key: &'a Value) -> usize {
@@ -136,6 +171,7 @@ impl<'a> Parser<'a> {
                 key,
                 sends: Vec::new(),
                 polls: Vec::new(),
+                tentative_polls: Vec::new(),
             });
             self.streams.len() - 1
         })
@@ -155,6 +191,8 @@ fn sent<'a>(operation: &'a Operation, value: &'a Value, answer: &'a Value) -> Pa
         operation,
         value,
         offset,
+        tentative_offset: None,
+        previous: None,
     })
 }
 
