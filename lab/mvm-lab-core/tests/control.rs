@@ -244,8 +244,8 @@ fn a_failed_lab_stays_and_is_asked_by_others() {
         .expect("the run ends")
     });
     let report = report.unwrap();
-    assert_eq!(report.verdict(), Verdict::Failed, "{:?}", report.message);
-    assert_eq!(report.message.as_deref(), Some("as planned"));
+    assert_eq!(report.verdict(), Verdict::Failed, "{}", report.conclusion);
+    assert_eq!(report.conclusion.message().as_deref(), Some("as planned"));
     let left = runtime.block_on(Client::newest(&runs)).unwrap_err();
     assert!(matches!(left, ClientError::NoLab { .. }), "{left:?}");
     assert!(!report.folder.join("control.json").exists());

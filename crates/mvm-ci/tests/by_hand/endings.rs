@@ -33,7 +33,8 @@ struct Folder(TempDir);
 impl Folder {
     fn new(script: &str) -> Folder {
         let folder = Folder(tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
-        fs::write(folder.path("t.toml"), "[machines.one]\nmemory_mib = 128\n").unwrap();
+        let topology = "verdict.allow.nothing-tested = true\n[machines.one]\nmemory_mib = 128\n";
+        fs::write(folder.path("t.toml"), topology).unwrap();
         fs::write(folder.path("t.py"), script).unwrap();
         folder
     }

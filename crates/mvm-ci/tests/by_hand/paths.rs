@@ -46,7 +46,8 @@ assert os.listdir(os.environ["MVM_CI_RUNS"])
 "#;
     let folder = tempfile::tempdir().unwrap();
     let path = |inside| folder.path().join(inside);
-    fs::write(path("topology.toml"), "[machines.one]\n").unwrap();
+    let topology = "verdict.allow.nothing-tested = true\n[machines.one]\n";
+    fs::write(path("topology.toml"), topology).unwrap();
     fs::write(path("test.py"), SCRIPT).unwrap();
     symlink(Cache::for_user().unwrap().root(), path("cache")).unwrap();
     let mut python = Command::new("python3");

@@ -147,7 +147,7 @@ async fn run(scenario: Scenario) -> Vec<TimedEvent> {
         ..RunOptions::new(runs, ["cargo", "xtask", "bench", "boot"])
     };
     let report = runner::run(&scenario, options).await.unwrap();
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     let mut events = events.lock().unwrap();
     std::mem::take(&mut *events)
 }

@@ -139,6 +139,6 @@ async fn throughput(mtu: u64) -> f64 {
     let runs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("runs");
     let options = RunOptions::new(runs, ["cargo", "xtask", "bench", "fabric"]);
     let report = runner::run(&scenario, options).await.unwrap();
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     *MEASURED.lock().unwrap()
 }

@@ -130,7 +130,7 @@ fn pass(scenario: &Scenario, change: fn(&mut RunOptions)) -> Ran {
     change(&mut options);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let report = runtime.block_on(runner::run(scenario, options)).unwrap();
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     let events = std::mem::take(&mut *events.lock().unwrap());
     Ran {
         events,

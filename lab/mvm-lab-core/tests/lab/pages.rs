@@ -30,7 +30,7 @@ fn the_examples_of_nat_pass() {
     let [topology, script] = ["toml", "python"].map(|it| examples(nat_section(), it).concat());
     let script = script + "assert machines == [alice, relay]\n";
     let report = run_texts("nat-page", &topology, &script).report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
 }
 
 #[test]
@@ -51,5 +51,5 @@ fn the_examples_in_python_pass() {
     // Nor a workload.
     let script = script.replace("workload.run()", "pass");
     let report = run_texts("pages", &topology, &script).report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
 }

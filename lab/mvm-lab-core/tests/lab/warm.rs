@@ -89,7 +89,7 @@ async fn check(memory: MemoryPlan) {
             ..RunOptions::new(runs, ["cargo", "test"])
         };
         let report = runner::run(&scenario, options).await.unwrap();
-        assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+        assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
         let ways = ways.lock().unwrap().clone();
         assert_eq!(ways.len(), 6, "{ways:?}");
         if ways[..4] == [StartMethod::Warm; 4] {

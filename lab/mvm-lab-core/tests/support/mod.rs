@@ -74,8 +74,8 @@ pub(crate) fn check_scenario(scenario: Scenario) -> Vec<String> {
     assert_eq!(
         report.verdict(),
         Verdict::Passed,
-        "{:?}; see {}",
-        report.message,
+        "{}; see {}",
+        report.conclusion,
         report.folder.display()
     );
     warnings.lock().unwrap().clone()

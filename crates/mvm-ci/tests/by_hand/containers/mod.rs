@@ -3,6 +3,7 @@
 mod builds;
 mod compose;
 mod deterministic;
+mod entry_points;
 mod environment;
 mod health;
 mod jobs;

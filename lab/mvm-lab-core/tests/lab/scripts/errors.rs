@@ -1,7 +1,7 @@
 //! The messages and verdicts of scripts that fail.
 
 use mvm_lab_core::event::{Event, StepOutcome};
-use mvm_verdict::Verdict;
+use mvm_verdict::{Code, Verdict};
 
 use super::{run_text, run_texts};
 
@@ -12,7 +12,7 @@ fn a_failed_assertion_shows_the_lines_of_the_script_alone() {
         "def look():\n    one.succeed('echo seen; echo why >&2; exit 3')\n\nwith subtest('a look'):\n    look()\n",
     );
     assert_eq!(result.report.verdict(), Verdict::Failed);
-    let message = result.report.message.as_deref().unwrap();
+    let message = result.report.conclusion.message().unwrap();
     let lines: Vec<&str> = message.lines().collect();
     assert_eq!(lines[0], "Traceback (most recent call last):");
     let ours = lines.iter().filter(|line| line.contains("File \"")).count();
@@ -31,6 +31,20 @@ fn a_failed_assertion_shows_the_lines_of_the_script_alone() {
         matches!(steps[..], [("a look", StepOutcome::Failed { .. })]),
         "{steps:?}"
     );
+}
+
+#[test]
+fn a_wait_that_ends_a_script_is_a_timeout_on_its_machine() {
+    for wait in [
+        "one.wait_for_open_port(9, timeout=0.2)",
+        "one.succeed('sleep 100', timeout=0.2)",
+    ] {
+        let conclusion = run_text("waits", wait).report.conclusion;
+        let evidence = &conclusion.decisive().unwrap().evidence;
+        assert_eq!(evidence.code, Code::Timeout, "{conclusion}");
+        assert_eq!(evidence.machine.as_deref(), Some("one"));
+        assert_eq!(evidence.waited_ms, Some(200));
+    }
 }
 
 #[test]
@@ -92,8 +106,8 @@ one.succeed("true")
     assert_eq!(
         result.report.verdict(),
         Verdict::Passed,
-        "{:?}",
-        result.report.message
+        "{}",
+        result.report.conclusion
     );
 }
 
@@ -124,7 +138,7 @@ fn a_machine_that_does_not_start_is_told_of_though_the_script_goes_on() {
     ] {
         let topology = format!("[machines.one]\nmemory_mib = 128\n{wrong}");
         let report = run_texts(name, &topology, script).report;
-        let message = report.message.unwrap_or_default();
+        let message = report.conclusion.message().unwrap_or_default();
         assert!(
             report.verdict() != Verdict::Passed && message.contains(expected),
             "{name}: {:?}: {message}",
@@ -161,7 +175,7 @@ command = ["/no/such/program"]
         ),
     ] {
         let result = run_texts(name, TOPOLOGY, script);
-        let message = result.report.message.unwrap_or_default();
+        let message = result.report.conclusion.message().unwrap_or_default();
         assert_eq!(result.report.verdict(), verdict, "{name}: {message}");
         let is_warning = |event: &Event| matches!(event, Event::Warning { text } if text.contains("machine two did not start"));
         assert!(result.events.iter().any(is_warning), "{name}");
@@ -219,10 +233,10 @@ fn scripts_that_end_by_themselves_come_to_a_verdict() {
         assert_eq!(
             result.report.verdict(),
             verdict,
-            "{name}: {:?}",
-            result.report.message
+            "{name}: {}",
+            result.report.conclusion
         );
-        let message = result.report.message.unwrap_or_default();
+        let message = result.report.conclusion.message().unwrap_or_default();
         assert!(message.contains(words), "{name}: {message}");
     }
 }

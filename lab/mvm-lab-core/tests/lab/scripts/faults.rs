@@ -13,7 +13,7 @@ use super::{folder, run, run_captured};
 fn what_is_wrong_with_a_machine_is_told_and_put_back() {
     let result = run(ScriptTest::load(&folder().join("faults.toml")).unwrap());
     let report = &result.report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     let bands = bands(&report.folder);
     let jump = json!({"clock_jump": {"machine": "one", "seconds": -300.0}});
     assert_eq!(bands[0].fault, jump);
@@ -27,7 +27,7 @@ fn what_is_wrong_with_a_machine_is_told_and_put_back() {
 fn reverting_a_fault_leaves_the_others() {
     let result = run(ScriptTest::load(&folder().join("reverting.toml")).unwrap());
     let report = &result.report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     let is_warning = |event: &&Event| matches!(event, Event::Warning { .. });
     assert_eq!(result.events.iter().find(is_warning), None);
     let bands = bands(&report.folder);
@@ -48,7 +48,7 @@ fn reverting_a_fault_leaves_the_others() {
 fn processes_stop_and_files_are_damaged() {
     let result = run(ScriptTest::load(&folder().join("processes_and_files.toml")).unwrap());
     let report = &result.report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     let bands = bands(&report.folder);
     let open = bands.iter().filter(|band| band.to.is_none());
     assert_eq!(open.count(), 1, "the last crash");
@@ -65,7 +65,7 @@ fn a_script_does_not_write_over_the_capture_of_its_run() {
     std::fs::write(file.with_extension("py"), script).unwrap();
     let result = run_captured(ScriptTest::load(&file).unwrap(), true);
     let report = &result.report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     let is_begun =
         |event: &&Event| matches!(event, Event::Note { text } if text.contains("capture of "));
     assert_eq!(result.events.iter().filter(is_begun).count(), 1);

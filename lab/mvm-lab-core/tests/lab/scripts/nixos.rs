@@ -33,14 +33,14 @@ node.start()
 node.wait_until_succeeds("[ $(wc -l < /var/lib/starts) = 2 ]", timeout=180)
 "#;
     let report = run_texts("debian-unit", topology, script).report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
 }
 
 #[test]
 fn a_released_script_passes_unchanged() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released/script");
     let report = run(ScriptTest::load(&script).unwrap()).report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
 }
 
 #[test]
@@ -49,8 +49,8 @@ fn every_name_means_what_it_does_in_the_nixos_test_driver() {
     assert_eq!(
         result.report.verdict(),
         Verdict::Passed,
-        "{:?}",
-        result.report.message
+        "{}",
+        result.report.conclusion
     );
     let lines = result.lines();
     for expected in [
@@ -162,5 +162,5 @@ for end in [one.crash, one.shutdown]:
 #[test]
 fn units_consoles_and_users_of_debian_are_those_that_scripts_expect() {
     let report = run(ScriptTest::load(&folder().join("debian.toml")).unwrap()).report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
 }

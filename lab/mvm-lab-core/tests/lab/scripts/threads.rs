@@ -33,13 +33,13 @@ except RequestedAssertionFailed as error:
     raise RuntimeError("the cluster does not form") from error
 "#,
     );
-    let message = result.report.message.as_deref().unwrap();
+    let message = result.report.conclusion.message().unwrap();
     let causes = [
         "stderr: no leader",
         "direct cause",
         "RuntimeError: the cluster does not form",
     ];
-    let mut rest = message;
+    let mut rest = message.as_str();
     for expected in causes {
         let found = rest.split_once(expected);
         rest = found
@@ -87,7 +87,7 @@ for thread in threads:
 "#,
     );
     let report = result.report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
 }
 
 #[test]

@@ -10,7 +10,7 @@ fn warnings_of(name: &str, script: &str) -> Vec<String> {
     const TOPOLOGY: &str = "[image]\nfirewall = true\n[machines.node1]\nmemory_mib = 128\n[machines.node2]\nmemory_mib = 128\n";
     let result = run_texts(name, TOPOLOGY, script);
     let report = &result.report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     result.warnings()
 }
 
@@ -82,7 +82,7 @@ fn machines_that_scripts_cannot_name_are_warned_of() {
         "t.assertEqual([machines[0].name, log.name, other.name], ['class', 'log', 'other'])\n",
     );
     let report = &result.report;
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     let warnings = result.warnings();
     assert!(
         warnings.len() == 2
