@@ -20,9 +20,10 @@ use mvm_check_core::{
         mark_final_reads, rename_operations,
     },
 };
+use mvm_verdict::Evidence;
 
 use self::results::ResultValidator;
-use crate::lost_writes::{self, AbsentWrites};
+use crate::lost_writes::{self, durability::Durability};
 
 /// The work limit of one online check of a key; about 50 ms.
 const WORK_MAX: u64 = 50_000;
@@ -225,9 +226,9 @@ impl HistoryChecker {
         Some(self.snapshot(true))
     }
 
-    /// Returns a snapshot after the final reads, if a valid history may have [`AbsentWrites`].
+    /// Returns a snapshot after the final reads, unless a violation is already known.
     pub(crate) fn durability_snapshot(&mut self) -> Option<HistorySnapshot> {
-        (self.has_sessions() && !self.has_violation()).then(|| self.snapshot(true))
+        (!self.has_violation()).then(|| self.snapshot(true))
     }
 
     /// Returns the complete history. The events are moved out, because they take much memory.
@@ -271,12 +272,11 @@ pub(crate) struct CheckResult {
     pub(crate) findings: serde_json::Value,
     /// Of an invalid history: the number of acknowledged writes that the final reads miss.
     pub(crate) lost: u64,
-    /// Of a valid history: writes that are late, or else lost.
-    pub(crate) absent: Option<AbsentWrites>,
+    pub(crate) durability: Durability,
     /// Of a valid history: the checker's notes.
     pub(crate) notes: Vec<String>,
     /// Of a valid history: what its level lets pass, as clauses for the verdict line.
-    pub(crate) remarks: Vec<String>,
+    pub(crate) remarks: Vec<Evidence>,
     /// Of an invalid history: likely mistakes in the test.
     pub(crate) hints: Vec<String>,
 }
@@ -284,20 +284,37 @@ pub(crate) struct CheckResult {
 impl CheckResult {
     /// Counts absent writes as lost, once they have had their time to arrive. A level without real
     /// time lets reads be stale, but does not let a system forget what it has acknowledged.
-    pub(crate) fn require_durability(&mut self) {
-        if let Some(absent) = self.absent.take() {
-            let waited = "the level allows stale reads, so the final reads were repeated for the whole time of a recovery";
-            let verdict = HistoryVerdict {
-                validity: Validity::Invalid,
-                explanation: vec![absent.example.clone(), waited.to_owned()],
-                reason: absent.example,
-                operations: absent.events,
-            };
-            *self = CheckResult {
-                lost: absent.count,
-                ..verdict.into()
-            };
-        }
+    /// `unread` is a member that may still have them.
+    pub(crate) fn require_durability(&mut self, unread: Option<&str>) {
+        let waited = "the level allows stale reads, so the final reads were repeated for the whole \
+                      time of a recovery";
+        let Durability {
+            example,
+            disagreement,
+            absent,
+            ..
+        } = &self.durability;
+        self.verdict = match (example.clone(), unread, disagreement) {
+            _ if self.verdict.validity == Validity::Invalid => return,
+            (Some((reason, operations)), None, _) => {
+                self.lost = *absent;
+                HistoryVerdict {
+                    validity: Validity::Invalid,
+                    explanation: vec![reason.clone(), waited.to_owned()],
+                    reason,
+                    operations,
+                }
+            }
+            (Some((example, _)), Some(member), _) => {
+                HistoryVerdict::unknown(format!("{example}; but no final read came from {member}"))
+            }
+            (None, _, Some(difference)) => HistoryVerdict::unknown(format!(
+                "the members never agreed: {difference}; if a replica is only slow or delayed, \
+                 raise recovery in [faults]"
+            )),
+            (None, _, None) => return,
+        };
+        self.notes.clear();
     }
 }
 
@@ -308,7 +325,7 @@ impl From<HistoryVerdict> for CheckResult {
             verdict,
             findings,
             lost: 0,
-            absent: None,
+            durability: Durability::default(),
             notes: Vec::new(),
             remarks: Vec::new(),
             hints: Vec::new(),
@@ -328,16 +345,18 @@ impl HistorySnapshot {
         self.check_and_advise(allowed, finals_from, None)
     }
 
-    /// Returns whether further final reads could not change the verdict.
-    pub(crate) fn has_converged(self, allowed: Duration, finals_from: u64) -> bool {
-        let model = self.settings.model;
+    /// Returns what the final reads lack, if further ones could change the verdict.
+    pub(crate) fn unconverged(self, allowed: Duration, finals_from: u64) -> Option<Durability> {
         if allows_late_reads(&self.settings) {
-            return self.check(allowed, finals_from).verdict.validity == Validity::Valid;
+            let checked = self.check(allowed, finals_from);
+            return (checked.verdict.validity != Validity::Valid).then_some(checked.durability);
         }
-        let is_complete = history(model, self.events.clone(), u64::MAX).is_ok_and(|history| {
-            lost_writes::absent(model, history.operations(), finals_from).is_none()
-        });
-        is_complete || self.verdict(allowed).validity == Validity::Invalid
+        let history = history(self.settings.model, self.events.clone(), u64::MAX).ok()?;
+        let durability = Durability::of(&self.settings, history.operations(), finals_from);
+        drop(history);
+        let is_over =
+            durability.is_complete() || self.verdict(allowed).validity == Validity::Invalid;
+        (!is_over).then_some(durability)
     }
 
     /// Like [`HistorySnapshot::check`], with the hints and remarks for the end of a run.
@@ -380,27 +399,29 @@ impl HistorySnapshot {
                 ..HistoryVerdict::of(analysis).into()
             },
         };
-        if let (Ok(history), Validity::Invalid) = (&history, checked.verdict.validity) {
-            checked.lost =
-                lost_writes::count(self.settings.model, history.operations(), finals_from);
+        if let Some(history) = history.as_ref().ok().filter(|_| finals_from < u64::MAX) {
+            let (Settings { model, level, .. }, all) = (&self.settings, history.operations());
+            checked.durability = Durability::of(&self.settings, all, finals_from);
+            checked.lost = match (checked.verdict.validity, level) {
+                (Validity::Invalid, Level::Linearizable | Level::StrongSnapshotIsolation) => {
+                    lost_writes::count(*model, all, finals_from).max(checked.durability.absent)
+                }
+                (Validity::Invalid, _) => checked.durability.absent,
+                (Validity::Valid | Validity::Unknown, _) => 0,
+            };
         }
         if let (Ok(history), Ok(analysis), Some(allowed)) = (&history, &analysis, advice_timeout) {
             let begun = Instant::now();
             let left = || allowed.saturating_sub(begun.elapsed());
             let (settings, limits) = (&self.settings, &Limits::new(&left));
             match checked.verdict.validity {
-                Validity::Valid => {
+                Validity::Valid | Validity::Unknown => {
                     advice::qualify_pass(&mut checked, history, settings, finals_from, limits)
                 }
                 Validity::Invalid => {
                     checked.hints = advice::hints(analysis, history, settings, limits)
                 }
-                Validity::Unknown => {}
             }
-        }
-        if let (Ok(history), Validity::Valid) = (&history, checked.verdict.validity) {
-            checked.absent =
-                lost_writes::absent(self.settings.model, history.operations(), finals_from);
         }
         checked
     }

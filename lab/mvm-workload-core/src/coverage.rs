@@ -1,17 +1,20 @@
 //! The coverage of a run or a hunt: faults by kind and target, operations by kind and outcome, and
 //! the kinds that never happened.
 
+mod losses;
 mod shared_data;
 mod system;
 
 use std::{collections::BTreeMap, fmt};
 
-use mvm_check_core::operations::Kind;
+use mvm_check_core::operations::{Function, Kind};
 use mvm_lab_core::fault::{FaultChoice, NemesisKind};
 use mvm_text::listed;
+use mvm_verdict::{Code, Evidence};
 use serde::{Deserialize, Serialize};
 
 use self::{
+    losses::LossCoverage,
     shared_data::{StorageHit, tests_storage},
     system::{SystemCoverage, add_counts},
 };
@@ -26,6 +29,8 @@ pub struct Coverage {
     left_out: Vec<OmittedFault>,
     #[serde(flatten)]
     pub(crate) system: SystemCoverage,
+    #[serde(default, skip_serializing_if = "LossCoverage::is_empty")]
+    pub(crate) losses: LossCoverage,
     #[serde(skip)]
     storage_hits: Vec<StorageHit>,
     /// The reason why a required kind tested nothing, although it happened.
@@ -138,7 +143,8 @@ impl Coverage {
         }
     }
 
-    fn count_fault(&mut self, kind: NemesisKind, target: Target) {
+    pub(crate) fn count_fault(&mut self, kind: NemesisKind, target: Target) {
+        self.losses.count(kind);
         *self.targets(kind).entry(target).or_default() += 1;
     }
 
@@ -154,6 +160,7 @@ impl Coverage {
     pub fn add(&mut self, other: &Coverage) {
         self.expect_faults(&[], &other.left_out);
         self.system.add(other.system.clone());
+        self.losses.add(&other.losses);
         for FaultCount { kind, targets } in &other.faults {
             add_counts(self.targets(*kind), targets.clone());
         }
@@ -175,6 +182,75 @@ impl Coverage {
             remarks.push("no failover was seen".to_owned());
         }
         remarks
+    }
+
+    /// Returns all that a run, or the sum of a hunt's episodes, has left untested.
+    pub fn gaps(&self) -> Vec<Evidence> {
+        let mut gaps = self.fault_gaps();
+        gaps.extend(self.operation_gaps(&BTreeMap::new()));
+        gaps.extend(self.system.gaps());
+        if self.system.lacks_failover() {
+            gaps.push(
+                Evidence::new(Code::PartialCoverage, "no failover was seen").about("failover"),
+            );
+        }
+        gaps
+    }
+
+    pub(crate) fn fault_gaps(&self) -> Vec<Evidence> {
+        let missing = self.missing_faults().into_iter().map(|kind| {
+            let error = last_error(self.fault_errors.get(&kind));
+            let why = format!("these faults never happened: {kind}{error}");
+            Evidence::new(Code::MissingFault, why).about(kind.name())
+        });
+        let untested = self
+            .untested
+            .iter()
+            .map(|why| Evidence::new(Code::MissingFault, why));
+        missing.chain(untested).collect()
+    }
+
+    /// Returns the operations that never succeeded, each with its last of `errors`, and the losses
+    /// that unknown outcomes may hide.
+    pub(crate) fn operation_gaps(&self, errors: &BTreeMap<String, String>) -> Vec<Evidence> {
+        let missing = self.missing_operations().into_iter().map(|name| {
+            let why = format!(
+                "no {name} succeeded{}; a client that does not support it must fail with the error \
+                 \"unsupported\"",
+                last_error(errors.get(name))
+            );
+            Evidence::new(Code::MissingOperation, why).about(name)
+        });
+        missing.chain(self.losses.gap()).collect()
+    }
+
+    /// Notes the elements that unknown outcomes excuse after the drain, and whether the queue
+    /// `has_kept` all that it got while clients only enqueued.
+    pub(crate) fn count_missing_elements(&mut self, excused: usize, has_kept: bool) {
+        self.losses
+            .conclude(self.happened().collect(), excused as u64, has_kept);
+    }
+
+    /// Returns the kinds that a run still needs: the missing ones, and those whose losses its
+    /// dequeues may hide.
+    pub(crate) fn faults_to_inject(&self) -> Vec<NemesisKind> {
+        let mut kinds = self.missing_faults();
+        kinds.extend(
+            self.happened()
+                .filter(|kind| self.losses.must_repeat(*kind)),
+        );
+        kinds
+    }
+
+    /// Returns whether a named operation ran. One that failed may still have had an effect.
+    pub(crate) fn has_tried_operation(&self) -> bool {
+        let mut tried = self.happened().chain(self.fault_errors.keys().copied());
+        tried.any(|kind| matches!(kind, NemesisKind::Operation(_)))
+    }
+
+    fn happened(&self) -> impl Iterator<Item = NemesisKind> {
+        let counts = self.faults.iter().filter(|count| !count.targets.is_empty());
+        counts.map(|count| count.kind)
     }
 
     pub(crate) fn succeeded(&self) -> u64 {
@@ -209,7 +285,10 @@ impl Coverage {
         let missing = self
             .operations
             .iter()
-            .filter(|count| count.ok == 0 && !count.unsupported);
+            .filter(|count| count.ok == 0 && !count.unsupported)
+            .filter(|count| {
+                !(self.losses.never_dequeues() && count.f == Function::Dequeue.as_str())
+            });
         missing.map(|count| count.f.as_str()).collect()
     }
 
@@ -263,6 +342,10 @@ impl Coverage {
         }
         Ok(())
     }
+}
+
+fn last_error(error: Option<&String>) -> String {
+    error.map_or(String::new(), |error| format!(" (last error: {error})"))
 }
 
 fn row(

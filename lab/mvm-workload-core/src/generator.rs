@@ -21,7 +21,9 @@ use crate::stream::poll_argument;
 pub const BALANCE: i64 = 100;
 /// The last character of each string that is put or appended.
 pub(crate) const PART_END: char = ',';
-const ACCOUNTS: usize = 5;
+pub(crate) const ACCOUNTS: usize = 5;
+/// The largest amount of a transfer.
+pub(crate) const AMOUNT_MAX: i64 = 5;
 /// A key is retired after this many operations with an unknown outcome.
 const UNKNOWN_MAX: u32 = 8;
 /// At this length, clients only dequeue, so that the final drain is quick.
@@ -41,7 +43,7 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    fn new(function: Function, key: Option<Value>, value: Value) -> Invocation {
+    pub(crate) fn new(function: Function, key: Option<Value>, value: Value) -> Invocation {
         Invocation {
             function,
             key,
@@ -117,7 +119,7 @@ pub struct Generator {
     /// The locks that clients hold.
     held: HashMap<usize, Value>,
     /// About how many elements are in the queue.
-    queued: u32,
+    pub(crate) queued: u32,
     unsupported: Vec<Function>,
     streams: StreamState,
 }
@@ -199,8 +201,8 @@ impl Generator {
         match self.kind {
             DataModel::Lock => u32::MAX,
             // A mutex may now be held forever. Appends may take effect in any order, each of which
-            // gives another string.
-            DataModel::Mutex | DataModel::Kv => 1,
+            // gives another string. An add that took effect can make up for one that was lost.
+            DataModel::Mutex | DataModel::Kv | DataModel::Counter => 1,
             _ => UNKNOWN_MAX,
         }
     }
@@ -245,9 +247,7 @@ impl Generator {
             }
             DataModel::Bank => self.bank(),
             DataModel::Queue | DataModel::FifoQueue => match self.random.u32(0..100) {
-                0..52 if self.queued < QUEUED_MAX => {
-                    Invocation::new(Function::Enqueue, None, self.new_value())
-                }
+                0..52 if self.queued < QUEUED_MAX => self.enqueue(),
                 _ => Invocation::new(Function::Dequeue, None, Value::Nil),
             },
             DataModel::Lock | DataModel::Mutex => match self.held.remove(&client) {
@@ -260,6 +260,19 @@ impl Generator {
                 Invocation::new(Function::Txn, None, Value::list(parts))
             }
         }
+    }
+
+    pub(crate) const fn is_queue(&self) -> bool {
+        matches!(self.kind, DataModel::Queue | DataModel::FifoQueue)
+    }
+
+    /// Returns whether the queue is so long that [`Generator::next`] only dequeues.
+    pub(crate) const fn is_queue_long(&self) -> bool {
+        self.queued >= QUEUED_MAX
+    }
+
+    pub(crate) fn enqueue(&mut self) -> Invocation {
+        Invocation::new(Function::Enqueue, None, self.new_value())
     }
 
     /// Returns the next operation of a client that it supports, if there is one. A read is drawn
@@ -423,7 +436,10 @@ impl Generator {
         let transfer = [
             (Value::text("from"), account(from)),
             (Value::text("to"), account(to)),
-            (Value::text("amount"), Value::Int(self.random.i64(1..=5))),
+            (
+                Value::text("amount"),
+                Value::Int(self.random.i64(1..=AMOUNT_MAX)),
+            ),
         ];
         Invocation::new(Function::Transfer, None, Value::Map(transfer.into()))
     }

@@ -16,12 +16,15 @@ use self::episode::MissingFaults;
 use crate::{
     coverage::{Coverage, OmittedFault},
     faults::{Failovers, Shape, Sites},
+    load::Dequeues,
 };
 
 /// The default duration of an episode's faults: about one stretch of the planner.
 pub const EPISODE: Duration = Duration::from_secs(30);
 /// The name of the step in which a run injects its faults.
 pub const FAULT_STEP: &str = "inject faults";
+/// In one of so many episodes, beginning with the first, the clients of a queue only enqueue.
+const ADDING_INTERVAL: u32 = 3;
 
 /// The state that the episodes of a hunt share.
 #[derive(Debug)]
@@ -48,7 +51,8 @@ impl HuntState {
             of_roles.extend(kinds.map(|kind| (site.role_name(), kind)));
         }
         of_roles.retain(|(role, kind)| !self.coverage.system.has_hit(role, *kind));
-        let kinds = self.coverage.missing_faults();
+        let mut kinds = self.coverage.missing_faults();
+        kinds.extend(self.coverage.losses.open_kinds().unwrap_or_default());
         MissingFaults { kinds, of_roles }
     }
 }
@@ -79,6 +83,12 @@ impl Hunt {
         state.coverage.missing_faults()
     }
 
+    /// Returns whether a further episode must try an operation, or rule out a hidden loss.
+    pub fn is_undecided(&self) -> bool {
+        let coverage = &self.0.lock().coverage;
+        !coverage.operation_gaps(&BTreeMap::new()).is_empty()
+    }
+
     /// Returns the essential kinds that have not hit a role yet, such as `kill of db`.
     pub fn missing_of_roles(&self) -> BTreeSet<String> {
         let state = self.0.lock();
@@ -91,11 +101,21 @@ impl Hunt {
     /// Plans the next episode. A normal run asks for it; a deterministic one has it in its path.
     pub fn next_episode(&self) -> Episode {
         let mut state = self.0.lock();
+        // Only an ordinary episode has all operations, so those take turns while one is missing.
+        let has_operations = state.coverage.missing_operations().is_empty();
+        let is_closing = state.is_closing && (has_operations || state.episodes.is_multiple_of(2));
+        let only_adds =
+            is_closing || !state.is_closing && state.episodes.is_multiple_of(ADDING_INTERVAL);
         state.episodes += 1;
         Episode {
             hunt_seed: state.seed,
             part: state.episodes - 1,
-            missing: state.is_closing.then(|| state.missing()),
+            dequeues: if only_adds {
+                Dequeues::Final
+            } else {
+                Dequeues::Always
+            },
+            missing: is_closing.then(|| state.missing()),
             failovers: state.failovers,
             first_leaders: state.first_leaders.clone(),
         }

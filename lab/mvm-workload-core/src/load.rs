@@ -15,3 +15,16 @@ pub enum Load {
     /// No client pauses.
     Saturated,
 }
+
+/// When the clients of a queue dequeue. Each dequeue of unknown outcome can hide one lost element.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Dequeues {
+    /// During the whole run.
+    #[default]
+    Always,
+    /// Until one has succeeded and one has had an unknown outcome.
+    UntilUnknown,
+    /// Only in the final reads.
+    Final,
+}

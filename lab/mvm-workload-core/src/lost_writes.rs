@@ -1,4 +1,8 @@
-//! Finds the acknowledged writes that the final reads miss.
+//! Finds the acknowledged writes that the final reads miss. [`count`] assumes that writes take
+//! effect in the order of real time; [`durability`] does not.
+
+mod bank;
+pub(crate) mod durability;
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,8 +26,8 @@ impl Access<'_> {
     }
 }
 
-/// Returns the count. Operations from the event `finals_from` on are final reads; keys without one
-/// count nothing.
+/// Returns the count for the models in which operations replace or remove data. Operations from the
+/// event `finals_from` on are final reads; keys without one count nothing.
 pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64) -> u64 {
     let reads = final_reads(operations, finals_from);
     let finals: HashMap<&Value, &Value> = reads.map(|read| (read.key, read.value)).collect();
@@ -33,15 +37,6 @@ pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64
         .filter(|write| write.operation.outcome == Outcome::Ok);
     let checked = acknowledged.filter(|write| finals.contains_key(write.key));
     let lost = match model {
-        DataModel::Set | DataModel::Append => {
-            let elements = finals
-                .iter()
-                .flat_map(|(key, list)| items(list).iter().map(move |element| (*key, element)));
-            let elements: HashSet<(&Value, &Value)> = elements.collect();
-            checked
-                .filter(|write| !elements.contains(&(write.key, write.value)))
-                .count()
-        }
         // A write is lost if it began after the write of the final value had completed.
         DataModel::Register | DataModel::RwRegister => {
             let last = writes
@@ -55,7 +50,6 @@ pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64
             };
             checked.filter(is_lost).count()
         }
-        DataModel::Counter => lost_adds(checked, &finals),
         // The same, where the last put is the first part of the final string.
         DataModel::Kv => {
             let parts = |key: &Value| {
@@ -79,48 +73,6 @@ pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64
     lost as u64
 }
 
-/// Acknowledged writes that the final reads miss, and that no other write can have replaced.
-pub(crate) struct AbsentWrites {
-    pub(crate) count: u64,
-    /// Describes the first one and its final read.
-    pub(crate) example: String,
-    /// The indexes of the events of these two operations.
-    pub(crate) events: Vec<u64>,
-}
-
-/// Unlike [`count`], this does not assume that writes take effect in the order of real time.
-pub(crate) fn absent(
-    model: DataModel,
-    operations: &[Operation],
-    finals_from: u64,
-) -> Option<AbsentWrites> {
-    let finals = final_reads(operations, finals_from).map(|read| (read.key, read));
-    let finals: HashMap<&Value, Access<'_>> = finals.collect();
-    let acknowledged = operations.iter().filter(|one| one.outcome == Outcome::Ok);
-    let mut absent = acknowledged.flat_map(writes).filter_map(|write| {
-        let read = finals.get(write.key)?;
-        let is_absent = match model {
-            DataModel::Append => !items(read.value).contains(write.value),
-            DataModel::Register | DataModel::RwRegister | DataModel::Kv => {
-                *read.value == Value::Nil || read.value.as_text() == Some("")
-            }
-            _ => false,
-        };
-        is_absent.then_some((write, read))
-    });
-    let (write, read) = absent.next()?;
-    let [first, last] =
-        [write.operation, read.operation].map(|one| [one.called, one.returned].map(u64::from));
-    Some(AbsentWrites {
-        count: 1 + absent.count() as u64,
-        example: format!(
-            "{} was written to key {} at index {}, and the final read at index {} still lacks it",
-            write.value, write.key, first[1], last[1]
-        ),
-        events: [first, last].concat(),
-    })
-}
-
 fn final_reads(operations: &[Operation], finals_from: u64) -> impl Iterator<Item = Access<'_>> {
     let is_final = move |operation: &&Operation| {
         u64::from(operation.called) >= finals_from && operation.outcome == Outcome::Ok
@@ -134,33 +86,6 @@ pub(crate) fn are_all_reads_empty(operations: &[Operation]) -> bool {
     let mut values = succeeded.flat_map(reads).map(|read| read.value).peekable();
     let empty = [Value::Nil, Value::Int(0), Value::text(""), Value::list([])];
     values.peek().is_some() && values.all(|value| empty.contains(value))
-}
-
-/// Returns the fewest adds that explain what the counters lack.
-fn lost_adds<'a, 'h: 'a>(
-    adds: impl Iterator<Item = &'a Access<'h>>,
-    finals: &HashMap<&Value, &Value>,
-) -> usize {
-    let number = |value: &Value| {
-        if let Value::Int(number) = value {
-            *number
-        } else {
-            0
-        }
-    };
-    let mut amounts: HashMap<&Value, Vec<i64>> = HashMap::new();
-    for add in adds {
-        amounts.entry(add.key).or_default().push(number(add.value));
-    }
-    let lost = amounts.into_iter().map(|(key, mut amounts)| {
-        amounts.sort_unstable();
-        let sums = amounts.iter().scan(0, |sum, amount| {
-            *sum += amount;
-            Some(*sum)
-        });
-        sums.filter(|sum| *sum > number(finals[key])).count()
-    });
-    lost.sum()
 }
 
 fn lost_elements(operations: &[Operation]) -> usize {
@@ -260,10 +185,10 @@ mod tests {
                 answer: value_of(value),
             });
         let finals_from = 2 * (operations.len() as u64 - 1);
-        assert_eq!(
-            count(model, &Vec::from_iter(numbered), finals_from),
-            expected
-        );
+        let all = Vec::from_iter(numbered);
+        let settings = crate::checker::tests::settings(model);
+        let absent = durability::Durability::of(&settings, &all, finals_from).absent;
+        assert_eq!(count(model, &all, finals_from).max(absent), expected);
     }
 
     #[test]

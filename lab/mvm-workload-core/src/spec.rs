@@ -24,6 +24,7 @@ use crate::{
     coverage::OmittedFault,
     faults::{PlannedFault, Shape, Sites, has_root_disk},
     hunt::Hunt,
+    load::Dequeues,
 };
 
 /// Overrides of a topology's workload.
@@ -51,6 +52,8 @@ pub struct Request {
     pub source: Source,
     /// The [turn](crate::record::Record::turn) of the episode that the run repeats.
     pub turn: Option<u64>,
+    /// When the run that is repeated dequeued.
+    pub dequeues: Option<Dequeues>,
     /// Whether Rust code has used the machines before. No checkpoint is taken or restored then.
     pub is_prepared: bool,
     /// Whether a script runs first. It may write files for the client, and start servers by hand.

@@ -9,6 +9,7 @@ use mvm_check_core::{
     operations::History,
 };
 use mvm_text::counted;
+use mvm_verdict::{Code, Evidence};
 
 use super::{CheckResult, HistoryVerdict};
 use crate::lost_writes::{self, are_all_reads_empty};
@@ -43,8 +44,8 @@ fn repeats_hint(history: &History, settings: &Settings, limits: &Limits<'_>) -> 
     (validity == Validity::Valid).then(|| REPEATS.to_owned())
 }
 
-/// Adds remarks to a valid result, or makes it unknown. A level without real time allows every read
-/// to come before all writes.
+/// Adds remarks to a result without an anomaly, or makes it unknown. A level without real time
+/// allows every read to come before all writes.
 pub(super) fn qualify_pass(
     checked: &mut CheckResult,
     history: &History,
@@ -54,14 +55,19 @@ pub(super) fn qualify_pass(
 ) {
     let Settings { model, level, .. } = *settings;
     let missed = lost_writes::count(model, history.operations(), finals_from);
-    if missed > 0 && are_all_reads_empty(history.operations()) {
+    if checked.durability.absent > 0 && are_all_reads_empty(history.operations()) {
         checked.verdict = HistoryVerdict::unknown(format!("the run proves nothing: {EMPTY_READS}"));
+        checked.durability.example = None;
+        return;
+    }
+    if checked.verdict.validity != Validity::Valid || !checked.durability.is_complete() {
         return;
     }
     if let Some(violated) = weakest_violated_level(history, settings, limits) {
-        checked.remarks.push(format!(
-            "the history satisfies {level}, but violates {violated}"
-        ));
+        let text = format!("the history satisfies {level}, but violates {violated}");
+        checked
+            .remarks
+            .push(Evidence::new(Code::Note, text).about(violated.to_string()));
         checked.notes.push(format!(
             "to see what {level} allows in this history: \
              mvm-ci check RUN_FOLDER --model {model} --consistency {violated}"
@@ -69,8 +75,9 @@ pub(super) fn qualify_pass(
     }
     if missed > 0 {
         let writes = counted(missed, "acknowledged write", "acknowledged writes");
-        checked.remarks.push(format!(
-            "the final reads miss {writes}, which {level} allows"
-        ));
+        let text = format!("the final reads miss {writes}, which {level} allows");
+        checked
+            .remarks
+            .push(Evidence::new(Code::Note, text).about("replaced writes"));
     }
 }

@@ -148,12 +148,16 @@ fn a_violation_names_its_events_whatever_its_sentences_contain() {
 
 /// One process writes 1 and 2, the latter with this outcome. Another does the final read.
 fn conclude(level: Level, second: Kind, read: Value) -> CheckResult {
+    conclude_with(0, level, second, read)
+}
+
+fn conclude_with(writer: u64, level: Level, second: Kind, read: Value) -> CheckResult {
     let mut settings = settings(DataModel::Register);
     settings.level = level;
     let mut checker = HistoryChecker::new(settings);
     for (process, function, value, end) in [
         (0, Function::Write, Value::Int(1), Kind::Ok),
-        (0, Function::Write, Value::Int(2), second),
+        (writer, Function::Write, Value::Int(2), second),
         (1, Function::Read, read, Kind::Ok),
     ] {
         for kind in [Kind::Invoke, end] {
@@ -174,13 +178,16 @@ fn conclude(level: Level, second: Kind, read: Value) -> CheckResult {
 fn a_pass_says_what_its_level_allowed() {
     let checked = |read| conclude(Level::Sequential, Kind::Ok, read);
     assert!(checked(Value::Int(2)).remarks.is_empty());
+    let remarks = conclude_with(2, Level::Sequential, Kind::Ok, Value::Int(1)).remarks;
     assert_eq!(
-        checked(Value::Int(1)).remarks,
+        Vec::from_iter(remarks.iter().map(|remark| remark.message.as_str())),
         [
             "the history satisfies sequential, but violates linearizable",
             "the final reads miss 1 acknowledged write, which sequential allows"
         ]
     );
+    // No order puts the second write of a session first.
+    assert_eq!(checked(Value::Int(1)).durability.absent, 1);
     assert_eq!(checked(Value::Nil).verdict.validity, Validity::Unknown);
 }
 

@@ -8,9 +8,15 @@ use std::{
 
 use mvm_lab_core::fault::NemesisKind::{self, Kill, Power};
 use mvm_text::{duration::show, listed};
+use mvm_verdict::{Code, Evidence};
 use serde::{Deserialize, Serialize};
 
 use crate::faults::{Site, Sites, millis};
+
+/// After a hold of this length, a failover may have happened without being seen.
+const LONG_HOLD: Duration = Duration::from_secs(20);
+/// The longest time without errors that the final reads wait for.
+const RECONCILIATION_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -155,6 +161,18 @@ impl SystemCoverage {
         self.longest_hold_ms.is_some()
             && self.slowest_failover_ms.is_none()
             && !self.has_leader_changed
+    }
+
+    /// Returns the time for which all members should serve before the final reads, if a cut or a
+    /// pause may have outlasted a failover: a quarter of the longest one.
+    pub(crate) fn reconciliation(&self) -> Option<Duration> {
+        let hold = Duration::from_millis(self.longest_hold_ms?);
+        (!self.lacks_failover() || hold >= LONG_HOLD).then(|| RECONCILIATION_MAX.min(hold / 4))
+    }
+
+    pub(crate) fn gaps(&self) -> Vec<Evidence> {
+        let gap = |text: String| Evidence::new(Code::PartialCoverage, &text).about(text);
+        self.remarks().into_iter().map(gap).collect()
     }
 
     /// Returns clauses for the verdict line about what no fault hit.

@@ -11,7 +11,10 @@ use mvm_lab_core::fault::NemesisKind;
 use mvm_topology::FaultSection;
 use serde::{Deserialize, Serialize};
 
-use crate::faults::{Failovers, PlannedFault, Planner, SearchRound, Shape};
+use crate::{
+    faults::{Failovers, PlannedFault, Planner, SearchRound, Shape},
+    load::Dequeues,
+};
 
 /// An episode draws all earlier parts of its schedule again, so a new one begins after this many.
 const PARTS_MAX: u32 = 256;
@@ -26,6 +29,8 @@ pub struct Episode {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) missing: Option<MissingFaults>,
     pub(crate) failovers: Failovers,
+    #[serde(default)]
+    pub(crate) dequeues: Dequeues,
     /// The number of earlier episodes that began with each leader.
     pub(super) first_leaders: BTreeMap<String, u32>,
 }

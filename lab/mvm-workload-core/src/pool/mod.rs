@@ -3,6 +3,8 @@
 
 mod addresses;
 mod ambiguity;
+mod attempts;
+mod backlog;
 mod backoff;
 mod launcher;
 mod observer;
@@ -22,7 +24,6 @@ use futures_util::future::{join_all, join4};
 use mvm_check_core::{checkers::function_name, operations::Function};
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_topology::ClientPlan;
-use mvm_topology::Reads;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -34,11 +35,13 @@ use self::{
     turns::Turns,
 };
 use crate::{
-    checker::HistorySnapshot,
-    load::Load,
+    hunt::Episode,
+    load::{Dequeues, Load},
+    lost_writes::durability::Durability,
     process::ClientProcess,
     protocol::{Answer, Completion},
     record::HISTORY_FILE,
+    spec::Source,
 };
 
 pub(crate) use self::{
@@ -195,6 +198,22 @@ impl<'s> ClientPool<'s> {
         self.change(|state| state.has_final_violation = true);
     }
 
+    /// Chooses when the clients of a queue dequeue, and returns that for the record.
+    pub(crate) fn plan_dequeues(&self, episode: Option<&Episode>) -> Option<Dequeues> {
+        let (request, mut state) = (&self.launcher.spec.request, self.state());
+        let dequeues = match (episode, &request.source) {
+            _ if !state.generator.is_queue() => return None,
+            (Some(episode), _) => episode.dequeues,
+            (None, Source::Replay { .. }) => request.dequeues.unwrap_or_default(),
+            (None, Source::Seed | Source::Hunt(_)) => Dequeues::UntilUnknown,
+        };
+        state.backlog.dequeues = dequeues;
+        if dequeues == Dequeues::Final {
+            state.coverage.losses.begin_additions(false);
+        }
+        Some(dequeues)
+    }
+
     /// Lets the clients begin their operations.
     pub(crate) fn begin(&self) {
         self.change(|state| state.phase = ClientPhase::Work);
@@ -228,7 +247,12 @@ impl<'s> ClientPool<'s> {
 
     /// Lets paced clients work at full speed for a moment. Returns whether they were resting.
     pub(crate) fn sprint(&self) -> bool {
-        let were_resting = self.state().pacer.sprint(Instant::now());
+        let were_resting = {
+            let state = &mut *self.state();
+            let has_backlog = self.backlog_rest(state).is_some();
+            state.backlog.sprint();
+            state.pacer.sprint(Instant::now()) || has_backlog
+        };
         if were_resting {
             self.rest_ended.notify_waiters();
         }
@@ -274,13 +298,19 @@ impl<'s> ClientPool<'s> {
         allowed: Duration,
         convergence_timeout: Duration,
     ) -> bool {
-        let (begun, mut pause) = (Instant::now(), ROUND);
+        let (begun, mut pause, mut before) = (Instant::now(), ROUND, 0);
         loop {
             let is_last = begun.elapsed() >= convergence_timeout;
             if !self.read_all(healed, allowed).await {
                 return false;
             }
-            if is_last || self.has_converged().await {
+            let Some(lack) = self.unconverged().await else {
+                return true;
+            };
+            let is_stable = lack.absent >= before.max(1) && lack.disagreement.is_none();
+            before = lack.absent;
+            if is_last {
+                self.state().may_converge = !is_stable;
                 return true;
             }
             sleep(pause.min(convergence_timeout.saturating_sub(begun.elapsed()))).await;
@@ -289,24 +319,17 @@ impl<'s> ClientPool<'s> {
         }
     }
 
-    /// Returns false if the last final reads miss writes that may only be late.
-    pub(crate) async fn has_converged(&self) -> bool {
-        let Some(snapshot) = self.convergence_snapshot() else {
-            return true;
-        };
-        let (finals_from, limit) = (self.state().finals_from(), check_timeout(ROUND_TIMEOUT));
-        let checked = mvm_clock::blocking(move || snapshot.has_converged(limit, finals_from));
-        checked.await.unwrap_or(false)
-    }
-
-    fn convergence_snapshot(&self) -> Option<HistorySnapshot> {
-        let checker = &mut self.state().checker;
-        // A replica may be delayed on purpose.
-        if checker.allows_late_reads() || self.launcher.spec.client.reads == Reads::Local {
-            checker.convergence_snapshot()
-        } else {
-            checker.durability_snapshot()
+    /// Returns what the last final reads lack, if it may only be late.
+    async fn unconverged(&self) -> Option<Durability> {
+        if !self.state().reads_each_member {
+            return None;
         }
+        let snapshot = self.state().checker.durability_snapshot()?;
+        let (finals_from, limit) = (self.state().finals_from(), check_timeout(ROUND_TIMEOUT));
+        let checked = mvm_clock::blocking(move || snapshot.unconverged(limit, finals_from));
+        checked
+            .await
+            .unwrap_or_else(|_| Some(Durability::default()))
     }
 
     /// Runs one client until the run ends.
@@ -331,12 +354,13 @@ impl<'s> ClientPool<'s> {
         }
     }
 
-    /// Waits while the history grows too fast for the run's time.
+    /// Waits while the history grows too fast for the run's time, or a queue for its drain.
     async fn rest(&self) {
         let ended = self.rest_ended.notified();
         let rest = {
             let state = &mut *self.state();
-            let rest = || state.pacer.rest(state.checker.bytes(), Instant::now());
+            let least = self.backlog_rest(state);
+            let rest = || least.max(state.pacer.rest(state.checker.bytes(), Instant::now()));
             matches!(state.phase, ClientPhase::Work)
                 .then(rest)
                 .flatten()
@@ -344,6 +368,12 @@ impl<'s> ClientPool<'s> {
         if let Some(rest) = rest {
             let _ = timeout(rest, ended).await;
         }
+    }
+
+    fn backlog_rest(&self, state: &PoolState) -> Option<Duration> {
+        state
+            .backlog
+            .rest(state.generator.queued, self.launcher.spec.clients)
     }
 
     /// Pauses after an error, and longer while no server that the client can use listens. Futile
@@ -376,6 +406,14 @@ impl<'s> ClientPool<'s> {
                 .open(client, self.launcher.machine_of(client))
                 .await;
             self.state().slots[client].is_silent = matches!(opened, Err(ClientFailure::Silent(_)));
+            if let Err(failure) = &opened {
+                let own = &self.launcher.addresses.servers[self.launcher.machine_of(client)];
+                let error = match failure {
+                    ClientFailure::Refused(why) if !own.refuses() => Some(why.as_str()),
+                    _ => None,
+                };
+                self.state().slots[client].attempts.fail(began, error);
+            }
             match opened {
                 Ok(program) => return program,
                 Err(failure) => self.change(|state| state.record_failure(client, failure)),
@@ -420,6 +458,8 @@ impl<'s> ClientPool<'s> {
             let pace = PACE * u32::try_from(paces).unwrap_or(1).min(20);
             return Next::Continue(state.generator.hold(client).unwrap_or(pace));
         }
+        let error = answer.error.as_deref().filter(|_| !is_lost && !was_closed);
+        state.slots[client].attempts.fail(began, error);
         let is_under_fault = !state.disturbed.is_empty();
         let pause = backoff.after(began.elapsed(), is_under_fault);
         // Programs may rely on a new start after an unknown outcome, to drop a connection whose

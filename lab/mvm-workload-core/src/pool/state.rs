@@ -2,18 +2,27 @@
 //! tracks which clients succeed.
 
 mod finals;
+mod progress;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs::File,
-    io::Write as _,
+    io::{self, Write as _},
+    time::Duration,
 };
 
-use mvm_check_core::operations::{Event, Function, Kind, Value};
+use mvm_check_core::{
+    checkers::Level,
+    operations::{Event, Function, Kind, Value},
+};
 use mvm_clock::Instant;
+use mvm_topology::Reads;
+use mvm_verdict::{Code, Evidence};
 
 use super::{
     ambiguity::{self, Ambiguities},
+    attempts::Attempts,
+    backlog::Backlog,
     launcher::{ClientFailure, is_unsupported},
     pacer::Pacer,
     turns::Turns,
@@ -22,6 +31,7 @@ use crate::{
     checker::HistoryChecker,
     coverage::Coverage,
     dataset::Dataset,
+    faults::millis,
     generator::{Generator, Invocation},
     load::Load,
     protocol::{Answer, Completion, value_of},
@@ -30,6 +40,8 @@ use crate::{
 
 /// So many draws find an operation that one client supports, but for a chance of one in a billion.
 const DRAWS_MAX: usize = 200;
+/// A queue that refuses elements for this long without a fault may have a limit on its length.
+const FULL_QUEUE_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) enum ClientPhase {
     /// Clients open, and wait.
@@ -64,6 +76,9 @@ pub(super) struct ClientSlot {
     is_idle: bool,
     /// The message of its last failure.
     last_error: String,
+    pub(super) attempts: Attempts,
+    /// Whether its last operation was an enqueue that failed.
+    was_rejected: bool,
     /// Whether it did not respond to its last `open`.
     pub(super) is_silent: bool,
     /// Whether it waits, because its machine is not a full member.
@@ -124,9 +139,17 @@ pub(crate) struct PoolState {
     /// The last error of each operation.
     pub(crate) errors: BTreeMap<String, String>,
     /// An error that invalidates the whole history.
-    pub(crate) broken: Option<String>,
-    /// The description of the first unexpected exit of a client.
-    pub(crate) died: Option<String>,
+    pub(crate) broken: Option<Evidence>,
+    /// The first unexpected exit of a client.
+    pub(crate) died: Option<Evidence>,
+    /// When the checker first saw an anomaly, on the run's clock.
+    pub(crate) violation_at_ms: Option<u64>,
+    pub(crate) backlog: Backlog,
+    /// Whether reads may be stale, so that the final ones are repeated at each member.
+    pub(crate) reads_each_member: bool,
+    /// Whether the last final reads lacked writes, and differed between members or from the round
+    /// before.
+    pub(crate) may_converge: bool,
     /// Whether an incident, such as the crash of a service, fails the run.
     pub(super) has_failed_process: bool,
     /// Whether a violation ends even a run that keeps going.
@@ -167,10 +190,14 @@ impl PoolState {
             is_idle: false,
             last_error: "no operation has completed".to_owned(),
             is_silent: false,
+            attempts: Attempts::default(),
+            was_rejected: false,
             is_suspended: false,
         };
         let generator = Generator::new(spec.client.kind, seed);
         let checker = HistoryChecker::new(spec.settings());
+        let may_be_stale = spec.level != Level::Linearizable || spec.client.reads == Reads::Local;
+        let reads_each_member = may_be_stale && has_reads && !generator.is_stream();
         let mut coverage = Coverage::default();
         coverage.expect_operations(
             generator
@@ -199,6 +226,10 @@ impl PoolState {
             errors: BTreeMap::new(),
             broken: None,
             died: None,
+            violation_at_ms: None,
+            backlog: Backlog::default(),
+            reads_each_member,
+            may_converge: false,
             has_failed_process: false,
             has_final_violation: false,
             leader: None,
@@ -238,6 +269,21 @@ impl PoolState {
             || self.load == Load::Idle && !self.turns.take(client, Instant::now())
         {
             return None;
+        }
+        let can_dequeue = slot.supports(Function::Dequeue);
+        if self.generator.is_queue() && (self.backlog.only_grows() || !can_dequeue) {
+            let may_be_full = slot.was_rejected
+                && self.generator.is_queue_long()
+                && self.disturbed.is_empty()
+                && slot
+                    .served
+                    .is_some_and(|at| at.elapsed() >= FULL_QUEUE_WAIT);
+            if may_be_full && can_dequeue {
+                return Some(Invocation::new(Function::Dequeue, None, Value::Nil));
+            }
+            let can_enqueue = slot.supports(Function::Enqueue);
+            self.slots[client].is_idle = !can_enqueue;
+            return can_enqueue.then(|| self.generator.enqueue());
         }
         // If another client reads, one that waits for a read could have had a write in flight
         // instead.
@@ -291,8 +337,13 @@ impl PoolState {
         };
         self.generator
             .record_completion(client, invocation, kind, &value);
+        self.backlog
+            .record(invocation, kind, &value, began.elapsed());
+        if self.backlog.only_grows() {
+            self.coverage.losses.begin_additions(true);
+        }
         if *is_final {
-            self.complete_final(open, (kind == Kind::Ok).then_some(&value));
+            self.complete_final(open, kind, &value);
         }
         let own = self.slots[client].machine.clone();
         // An invocation names the client's machine, and a completion only the server.
@@ -321,6 +372,7 @@ impl PoolState {
         self.open[usize::from(*is_final)] -= 1;
         let clients = self.slots.len() as u64;
         let slot = &mut self.slots[client];
+        slot.was_rejected = (invocation.function, kind) == (Function::Enqueue, Kind::Fail);
         let ends_session = slot.is_in_session && !answer.is_served();
         slot.is_in_session = answer.is_served();
         if kind == Kind::Info || ends_session && self.checker.has_sessions() {
@@ -354,38 +406,44 @@ impl PoolState {
         self.reassign_final_reads();
     }
 
-    /// Invalidates a history that has a violation, if an ambiguous response may be the cause.
+    /// Notes the time of a violation, and invalidates the history if an ambiguous response may be
+    /// the cause.
     pub(crate) fn doubt_violation(&mut self) {
-        if self.broken.is_none() {
-            self.broken = self.ambiguities.protocol_error();
+        self.violation_at_ms
+            .get_or_insert(millis(self.origin.elapsed()));
+        if let Some(why) = self.ambiguities.protocol_error() {
+            self.broken
+                .get_or_insert(Evidence::new(Code::ClientError, why));
         }
     }
 
-    /// Describes an operation that a pass needs and that never succeeded, if there is one.
-    pub(crate) fn missing_operation(&self) -> Option<String> {
-        let mut unsupported = self.slots.iter().flat_map(|slot| &slot.unsupported);
-        // Then no `cas` was ever sent, for lack of a value to compare with.
-        if !self.has_changed() && unsupported.any(|function| *function == Function::Write) {
-            return Some(
-                "no change was acknowledged, and a client does not support write".to_owned(),
-            );
+    /// Returns the reason why the clients' operations could not have shown a violation.
+    pub(crate) fn missing_traffic(&self) -> Option<&'static str> {
+        if self.has_changed() {
+            (!self.can_read()).then_some("the client supports no operation that reads")
+        } else if self.slots.iter().all(|slot| slot.supports(Function::Write)) {
+            Some("no change was acknowledged")
+        } else {
+            Some("no change was acknowledged, and a client does not support write")
         }
-        let operation = *self.coverage.missing_operations().first()?;
-        let error = self
-            .errors
-            .get(operation)
-            .map(|error| format!(" (last error: {error})"));
-        Some(format!(
-            "no {operation} succeeded{}; a client that does not support it must fail with the error \"unsupported\"",
-            error.unwrap_or_default()
-        ))
+    }
+
+    pub(crate) fn fail_to_write(&mut self, error: &io::Error) {
+        let why = format!("could not write the history: {error}");
+        self.broken = Some(Evidence::new(Code::LabError, why));
     }
 
     /// Records the failure of a client.
     pub(super) fn record_failure(&mut self, client: usize, failure: ClientFailure) {
+        let seen = |code, why| Evidence {
+            machine: self.slots.get(client).map(|slot| slot.machine.clone()),
+            ..Evidence::new(code, why).at(millis(self.origin.elapsed()))
+        };
         match failure {
-            ClientFailure::Died(why) => _ = self.died.get_or_insert(why),
-            ClientFailure::Broken(why) => _ = self.broken.get_or_insert(why),
+            ClientFailure::Died(why) => _ = self.died.get_or_insert(seen(Code::TestError, why)),
+            ClientFailure::Broken(why) => {
+                _ = self.broken.get_or_insert(seen(Code::ClientError, why))
+            }
             ClientFailure::Refused(why) | ClientFailure::Silent(why) => {
                 if let Some(slot) = self.slots.get_mut(client) {
                     slot.last_error = why;
@@ -412,16 +470,22 @@ impl PoolState {
     fn record(&mut self, event: Event) {
         // In one piece, so that a run that is killed leaves no half line.
         if let Err(error) = self.history.write_all(self.checker.line(&event).as_bytes()) {
-            self.broken = Some(format!("could not write the history: {error}"));
+            self.fail_to_write(&error);
         }
         if let Err(why) = self.checker.push(event) {
-            self.broken.get_or_insert(why);
+            self.broken
+                .get_or_insert(Evidence::new(Code::ClientError, why));
         }
     }
 
     /// Returns whether the system is known to have failed, by an anomaly or an incident.
     pub(crate) fn has_violation(&self) -> bool {
         self.has_failed_process || self.checker.has_violation()
+    }
+
+    /// Returns whether the run cannot pass any more, so that long waits are of no use.
+    pub(crate) fn is_decided(&self) -> bool {
+        self.has_violation() || self.died.is_some()
     }
 
     /// Returns whether all final operations have succeeded.
@@ -438,74 +502,5 @@ impl PoolState {
     /// Returns whether the client supports an operation that shows what the system holds.
     pub(crate) fn can_read(&self) -> bool {
         self.generator.can_read()
-    }
-
-    /// Returns whether a client that writes is at a machine that is not among these.
-    pub(crate) fn writes_outside(&self, machines: &[String]) -> bool {
-        self.slots
-            .iter()
-            .any(|slot| !slot.reads_only && !machines.contains(&slot.machine))
-    }
-
-    pub(crate) fn has_changed(&self) -> bool {
-        !self.changes.is_empty()
-    }
-
-    /// Returns the machines that have acknowledged a change that began at `since` or later. If a
-    /// response names no machine, that of its client counts.
-    pub(crate) fn changed_at(&self, since: Instant) -> impl Iterator<Item = &str> {
-        let changes = self
-            .changes
-            .iter()
-            .filter(move |(_, began)| **began >= since);
-        changes.map(|(machine, _)| machine.as_str())
-    }
-
-    /// Returns whether a change that began at `since` or later was acknowledged, at a machine that
-    /// is not among `except`. If no change ever was, any operation counts: such a run proves
-    /// nothing, which the verdict reports.
-    pub(crate) fn makes_progress(&self, since: Instant, except: &[String]) -> bool {
-        let counts = |machine: &str| !except.iter().any(|name| name == machine);
-        if self.has_changed() {
-            return self.changed_at(since).any(counts);
-        }
-        let mut slots = self.slots.iter().filter(|slot| counts(&slot.machine));
-        slots.any(|slot| slot.is_idle || slot.served >= Some(since))
-    }
-
-    fn unserved_slots<'a>(
-        &'a self,
-        since: Instant,
-        except: &'a [String],
-    ) -> impl Iterator<Item = &'a ClientSlot> {
-        let slots = self
-            .slots
-            .iter()
-            .filter(|slot| !slot.is_suspended && !except.contains(&slot.machine));
-        slots.filter(move |slot| !slot.is_idle && slot.served < Some(since))
-    }
-
-    /// Returns whether each client has succeeded since then, except those of the machines in
-    /// `except`.
-    pub(crate) fn serves_all(&self, since: Instant, except: &[String]) -> bool {
-        self.unserved_slots(since, except).next().is_none()
-    }
-
-    /// Returns the machines with a client that has had no success after `since`, each with its last
-    /// error.
-    pub(crate) fn unserved(&self, since: Instant, except: &[String]) -> BTreeMap<String, String> {
-        let slots = self.unserved_slots(since, except);
-        slots
-            .map(|slot| (slot.machine.clone(), slot.last_error.clone()))
-            .collect()
-    }
-
-    /// Returns whether some clients have no success, and all of them hang in `open`. The fault may
-    /// be theirs.
-    pub(crate) fn lacks_only_silent_clients(&self, since: Instant, except: &[String]) -> bool {
-        !self.serves_all(since, except)
-            && self
-                .unserved_slots(since, except)
-                .all(|slot| slot.is_silent)
     }
 }

@@ -1,6 +1,7 @@
 //! Real client processes, and no machines: a register in a file, right and with a planted bug, and
 //! clients that are none.
 
+mod durability;
 mod protocol;
 mod records;
 mod streams;
@@ -281,7 +282,7 @@ async fn a_client_that_dies_or_babbles_is_named() {
         state.died.is_some()
     })
     .await;
-    let died = state.died.unwrap();
+    let died = state.died.unwrap().message;
     assert!(
         died.contains("failed at cas") && died.contains("TypeError"),
         "{died}"
@@ -291,7 +292,7 @@ async fn a_client_that_dies_or_babbles_is_named() {
         state.broken.is_some()
     })
     .await;
-    assert!(state.broken.unwrap().contains("\"hello\""));
+    assert!(state.broken.unwrap().message.contains("\"hello\""));
 }
 
 /// Clients at work, whose operations the test itself invokes and completes.

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use mvm_check_core::operations::{Event, Function, Kind};
+use mvm_verdict::{Code, Evidence};
 use serde_json::Value as Json;
 
 use crate::stream::Item;
@@ -16,7 +17,9 @@ pub(super) struct GapSummary {
     has_gap: bool,
     acknowledged: usize,
     /// The acknowledged events that no final poll delivered because of a gap.
-    hidden: usize,
+    pub(super) hidden: usize,
+    /// Those that no final poll delivered, without a gap.
+    undelivered: usize,
 }
 
 impl GapSummary {
@@ -28,7 +31,8 @@ impl GapSummary {
             .filter(|(event, _)| event.kind == Kind::Ok)
         {
             if event.function == Function::Append {
-                sent.push(event);
+                // The final polls may end before the last of the final sends.
+                sent.extend((place < finals_from).then_some(event));
                 continue;
             }
             for item in Item::all(&event.value) {
@@ -53,23 +57,31 @@ impl GapSummary {
             let is_covered = gaps.get(&send.key).is_some_and(|end| offset < *end);
             let is_missing = value.is_some_and(|value| !delivered.contains(&value));
             summary.hidden += usize::from(is_covered && is_missing);
+            summary.undelivered += usize::from(!is_covered && is_missing);
         }
         summary
     }
 
-    /// Returns a clause for the verdict line of a pass.
-    pub(super) fn remark(&self, has_operation: bool) -> Option<String> {
-        let doubt = if has_operation {
-            ""
-        } else {
-            ", and no named operation ran that could explain it"
+    /// Returns the evidence of complete final polls in a history without an anomaly.
+    pub(super) fn evidence(&self, has_operation: bool) -> Vec<Evidence> {
+        let events = |count| format!("{count} of {} acknowledged events", self.acknowledged);
+        let hid = format!("gaps hid {} from the final polls", events(self.hidden));
+        let mut evidence = match (self.hidden, has_operation) {
+            (0, _) => Vec::new(),
+            (_, true) => vec![Evidence::new(Code::Note, hid).about("gaps")],
+            (_, false) => {
+                let why = format!("{hid}, and no named operation ran that could explain it");
+                vec![Evidence::new(Code::StreamGap, why)]
+            }
         };
-        (self.hidden > 0).then(|| {
-            format!(
-                "gaps hid {} of {} acknowledged events from the final polls{doubt}",
-                self.hidden, self.acknowledged
-            )
-        })
+        if self.undelivered > 0 {
+            let why = format!(
+                "the final polls miss {}, which are late or lost; have send return its offset",
+                events(self.undelivered)
+            );
+            evidence.push(Evidence::new(Code::Unchecked, why));
+        }
+        evidence
     }
 
     /// Returns a hint for these findings of the checker.
@@ -105,9 +117,12 @@ mod tests {
             value: value_of(&value),
             ..event(0, 0, Kind::Ok)
         });
-        let remark = GapSummary::of(events.iter(), 3).remark(false).unwrap();
-        assert!(remark.contains("1 of 2") && remark.contains("no named operation"));
-        assert_eq!(GapSummary::of(events.iter(), 2).remark(false), None);
+        let summary = GapSummary::of(events.iter(), 3);
+        let [harm, note] =
+            [false, true].map(|has_operation| summary.evidence(has_operation).remove(0));
+        assert_eq!((harm.code, note.code), (Code::StreamGap, Code::Note));
+        assert!(harm.message.contains("1 of 2"), "{harm}");
+        assert_eq!(GapSummary::of(events.iter(), 2).evidence(false), []);
     }
 
     #[test]

@@ -13,21 +13,15 @@ use mvm_clock::Instant;
 use mvm_lab_core::{
     machine::{Machine, MachineError},
     scenario::{Outcome, Run},
-    starvation::LoadMeter,
 };
 use mvm_text::{counted, duration::show, listed};
 use mvm_topology::Reads;
+use mvm_verdict::{Code, Evidence};
 
-use super::{
-    phases::RunPhases,
-    recovery::{FailedRecovery, PhaseError, overload, round},
-    status::{with_logged_status, with_wait_status},
-    unknown,
-};
+use super::status::{round, with_logged_status, with_wait_status};
 use crate::{
     dataset::{self, Dataset, Mismatch},
-    pool::{ClientFailure, ClientLauncher, Comparison, ServerRecords},
-    record::ViolationKind,
+    pool::{ClientFailure, ClientLauncher, ClientPool, Comparison, ServerRecords},
     spec::ClientSpec,
 };
 
@@ -55,18 +49,14 @@ pub(super) async fn preload(
         format!("storing record {record} of {}", size.records)
     };
     let stored = with_logged_status(run, text, launcher.preload(size, &begun)).await;
-    stored.map_err(|failure| {
-        unknown(format!(
-            "could not store the records: {}",
-            failure.into_message()
-        ))
-    })?;
+    stored.map_err(|failure| failed_to("store", failure, Code::NotReady))?;
     confirm_preload(run, spec, launcher).await?;
     try_join_all(
         run.machines()
             .map(|machine| flush(machine, spec.section.setup)),
     )
-    .await?;
+    .await
+    .map_err(|error| Evidence::trouble(&error))?;
     let records = counted(size.records, "record", "records");
     run.note(format!(
         "stored {records} of {} bytes in {}",
@@ -112,7 +102,7 @@ pub(super) async fn confirm_preload(
     let servers: Result<Vec<_>, _> = results.into_iter().collect();
     check_first_sample(
         spec,
-        &servers.map_err(|failure| unknown(not_fetched(failure)))?,
+        &servers.map_err(|failure| failed_to("fetch", failure, Code::NotReady))?,
     )
 }
 
@@ -123,89 +113,102 @@ fn check_first_sample(spec: &ClientSpec, servers: &[ServerRecords]) -> Outcome {
         .any(|server| server.wrong.len() < server.compared);
     let mut compared = servers.iter().filter(|server| server.compared > 0);
     match compared.find(|server| !has_any || has_violation(spec, server)) {
-        Some(server) => Err(unknown(format!(
-            "before any fault, {}; check that the client's fetch returns the string that store \
+        Some(server) => Err(Evidence::new(
+            Code::TestError,
+            format!(
+                "before any fault, {}; check that the client's fetch returns the string that store \
              wrote, and that its setup deletes nothing",
-            describe(server)
-        ))),
+                describe(server)
+            ),
+        )),
         None if has_any => Ok(()),
-        None => Err(unknown(
+        None => Err(Evidence::new(
+            Code::TestError,
             "the client does not support fetch, which preload and value_bytes need",
         )),
     }
 }
 
-impl RunPhases<'_> {
-    /// Compares the records at each member whose data was not damaged.
-    #[boxed]
-    pub(super) async fn compare_records(&self) -> Result<(), PhaseError> {
-        let Some(dataset) = self.pool.state().dataset.clone() else {
-            return Ok(());
-        };
-        PhaseError::step(self.run, "compare the records", self.compare_with(&dataset)).await
-    }
-
-    async fn compare_with(&self, dataset: &Dataset) -> Result<(), PhaseError> {
-        let (allowed, mut except) = (
-            self.faults.recovery.allowed,
-            self.faults.recovery.machines.damaged(),
-        );
-        except.extend(self.pool.state().absent.clone());
-        let comparison = Comparison {
-            dataset,
-            sample: dataset.sample(FINAL_SAMPLE),
-            except,
-            error_timeout: allowed,
-            lag_timeout: allowed,
-        };
+/// Compares the records at each member that is not `excused`, as a step.
+#[boxed]
+pub(super) async fn compare(
+    run: &Run,
+    spec: &ClientSpec,
+    pool: &ClientPool<'_>,
+    allowed: Duration,
+    excused: Vec<String>,
+) -> Outcome {
+    let Some(dataset) = pool.state().dataset.clone() else {
+        return Ok(());
+    };
+    let mut except = excused.clone();
+    except.extend(pool.state().absent.clone());
+    let comparison = Comparison {
+        dataset: &dataset,
+        sample: dataset.sample(FINAL_SAMPLE),
+        except,
+        error_timeout: allowed,
+        lag_timeout: allowed,
+    };
+    let step = async {
         let what = || "each server to have the latest records".to_owned();
-        let compared = self.pool.launcher().compare(&comparison);
-        let mut meter = LoadMeter::start(&self.run.lab).await;
-        let results = tokio::select! {
-            biased;
-            never = meter.watch() => match never {},
-            results = with_wait_status(self.run, allowed, what, compared) => results,
-        };
-        let doubt = overload(&meter.load(|_| true).await);
+        let compared = pool.launcher().compare(&comparison);
+        let since = run.observer().mark_load();
+        let results = with_wait_status(run, allowed, what, compared).await;
+        let doubts = run.observer().load_since(since, |_| true).doubts();
         let servers = Vec::from_iter(results.iter().flatten());
-        self.report_records(dataset, &servers);
+        report_records(run, spec, &dataset, &servers);
         // A server that was not compared may be the only one that is not delayed.
-        let is_complete =
-            servers.len() == results.len() && self.faults.recovery.machines.damaged().is_empty();
-        decide(self.spec, &servers, is_complete, doubt)?;
+        let is_complete = servers.len() == results.len() && excused.is_empty();
+        decide(spec, &servers, is_complete, doubts.first())?;
         let is_untested = !servers.is_empty() && servers.iter().all(|server| server.compared == 0);
         match results.into_iter().find_map(Result::err) {
-            Some(failure) => Err(PhaseError::Unconfirmed(not_fetched(failure))),
-            None if is_untested => Err(PhaseError::Unconfirmed(
-                "could not compare any record: the client no longer supports fetch".to_owned(),
+            Some(failure) => Err(failed_to("fetch", failure, Code::Unchecked)),
+            None if is_untested => Err(Evidence::new(
+                Code::Unchecked,
+                "could not compare any record: the client no longer supports fetch",
             )),
             None => Ok(()),
         }
-    }
+    };
+    run.step("compare the records", step).await
+}
 
-    fn report_records(&self, dataset: &Dataset, servers: &[&ServerRecords]) {
-        match dataset.acknowledged_rewrites() {
-            0 => self.run.remark("no record was rewritten"),
-            count => self.run.note(format!(
-                "{} succeeded",
-                counted(count, "rewrite of a record", "rewrites of records")
-            )),
-        }
-        if servers.iter().all(|server| server.compared == 0) {
-            return self.run.remark("no record was compared");
-        }
-        let counts = servers
-            .iter()
-            .map(|server| format!("{} on {}", server.compared, server.machine));
-        self.run
-            .note(format!("records compared: {}", listed(counts)));
-        for server in servers {
-            if server.may_lag() && !has_violation(self.spec, server) {
-                self.run.remark(format!(
-                    "the workload allows stale reads, and {}",
-                    describe(server)
-                ));
-            }
+fn report_records(run: &Run, spec: &ClientSpec, dataset: &Dataset, servers: &[&ServerRecords]) {
+    match dataset.acknowledged_rewrites() {
+        0 => run
+            .report(Evidence::new(Code::PartialCoverage, "no record was rewritten").about("store")),
+        count => run.note(format!(
+            "{} succeeded",
+            counted(count, "rewrite of a record", "rewrites of records")
+        )),
+    }
+    if servers.iter().all(|server| server.compared == 0) {
+        return run
+            .report(Evidence::new(Code::PartialCoverage, "no record was compared").about("fetch"));
+    }
+    let counts = servers
+        .iter()
+        .map(|server| format!("{} on {}", server.compared, server.machine));
+    run.note(format!("records compared: {}", listed(counts)));
+    for server in servers {
+        if server.may_lag() && !has_violation(spec, server) {
+            let text = format!("the workload allows stale reads, and {}", describe(server));
+            // An older version may have won, but then on all members.
+            let is_behind = server
+                .wrong
+                .iter()
+                .any(|(mismatch, _)| *mismatch == Mismatch::Missing)
+                || servers
+                    .iter()
+                    .any(|other| other.wrong.is_empty() && other.compared >= server.compared);
+            let evidence = if is_behind {
+                let remedy = "if it is only slow or delayed, raise recovery in [faults]";
+                Evidence::new(Code::Unchecked, format!("{text}; {remedy}"))
+            } else {
+                Evidence::new(Code::Note, text)
+            };
+            run.report(evidence.on(&server.machine).about("records"));
         }
     }
 }
@@ -216,9 +219,9 @@ fn decide(
     spec: &ClientSpec,
     servers: &[&ServerRecords],
     is_complete: bool,
-    doubt: Option<String>,
-) -> Result<(), PhaseError> {
-    let is_lost = is_complete && is_any_missing_everywhere(servers);
+    doubt: Option<&Evidence>,
+) -> Outcome {
+    let is_lost = is_complete && is_any_lost_everywhere(spec, servers);
     let wrong = Vec::from_iter(
         servers
             .iter()
@@ -230,21 +233,20 @@ fn decide(
     }
     let details = Vec::from_iter(wrong.iter().copied().map(describe)).join("; ");
     let why = format!("after the recovery, {details}");
-    Err(
-        match doubt.filter(|_| wrong.iter().all(|server| server.may_lag())) {
-            Some(doubt) => PhaseError::Unconfirmed(format!("{why}; but {doubt}")),
-            None => PhaseError::NotRecovered(FailedRecovery {
-                kind: ViolationKind::Safety,
-                why,
-            }),
-        },
-    )
+    let evidence = match doubt {
+        _ if !wrong.iter().all(|server| server.may_lag()) => Evidence::new(Code::Anomaly, why),
+        Some(doubt) if !is_lost => Evidence::new(Code::Unchecked, format!("{why}; but {doubt}")),
+        _ => Evidence::new(Code::LostData, why),
+    };
+    Err(evidence.on(&wrong[0].machine).about("records"))
 }
 
-fn is_any_missing_everywhere(servers: &[&ServerRecords]) -> bool {
+fn is_any_lost_everywhere(spec: &ClientSpec, servers: &[&ServerRecords]) -> bool {
     let missing = servers.iter().map(|server| {
         let wrong = server.wrong.iter();
-        BTreeSet::from_iter(wrong.filter(|(mismatch, _)| *mismatch == Mismatch::Missing))
+        BTreeSet::from_iter(
+            wrong.filter(|(mismatch, _)| *mismatch == Mismatch::Missing || has_real_time(spec)),
+        )
     });
     missing
         .reduce(|left, right| &left & &right)
@@ -260,16 +262,17 @@ fn has_violation(spec: &ClientSpec, server: &ServerRecords) -> bool {
 fn is_allowed(spec: &ClientSpec, mismatch: &Mismatch) -> bool {
     let may_be_delayed = spec.client.reads == Reads::Local;
     match mismatch {
-        Mismatch::Stale { .. } => {
-            may_be_delayed
-                || !matches!(
-                    spec.level,
-                    Level::Linearizable | Level::StrongSnapshotIsolation
-                )
-        }
+        Mismatch::Stale { .. } => may_be_delayed || !has_real_time(spec),
         Mismatch::Missing => may_be_delayed,
         Mismatch::Corrupt(_) => false,
     }
+}
+
+fn has_real_time(spec: &ClientSpec) -> bool {
+    matches!(
+        spec.level,
+        Level::Linearizable | Level::StrongSnapshotIsolation
+    )
 }
 
 /// `n2 has 3 wrong records of 300 compared: d17 is missing`
@@ -288,8 +291,16 @@ fn describe(server: &ServerRecords) -> String {
     )
 }
 
-fn not_fetched(failure: ClientFailure) -> String {
-    format!("could not fetch the records: {}", failure.into_message())
+/// `refused` is the code if the system, and not the client, is the cause.
+fn failed_to(verb: &str, failure: ClientFailure, refused: Code) -> Evidence {
+    let code = match failure {
+        ClientFailure::Refused(_) | ClientFailure::Silent(_) => refused,
+        ClientFailure::Died(_) | ClientFailure::Broken(_) => Code::TestError,
+    };
+    Evidence::new(
+        code,
+        format!("could not {verb} the records: {}", failure.into_message()),
+    )
 }
 
 #[cfg(test)]
@@ -345,8 +356,9 @@ mod tests {
                     wrong: vec![(mismatch, 1)],
                     ..ServerRecords::default()
                 };
-                let error = decide(&spec, &[&server], false, doubt.map(str::to_owned)).err();
-                error.map(|error| error.failure().verdict)
+                let doubt = doubt.map(|why| Evidence::new(Code::HostStarved, why));
+                let error = decide(&spec, &[&server], false, doubt.as_ref()).err();
+                error.map(|error| error.conclusion().verdict())
             });
             assert_eq!(verdicts, expected, "{key} {doubt:?}");
         }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_check_core::operations::Value;
+use mvm_check_core::operations::{Function, Kind, Value};
 use mvm_clock::Instant;
 
 use super::{ClientPhase, ClientSlot, FinalRead, PendingOperation, PoolState};
@@ -14,18 +14,20 @@ use crate::stream::{Item, poll_start};
 
 impl PoolState {
     /// Begins a round of final reads. Where reads may be stale, each machine that serves must have
-    /// converged, and so gets all of them.
+    /// converged, and so gets all of them. Each gets a drain, since it may hold elements alone.
     pub(crate) fn begin_final_reads(&mut self, healed: Instant) {
         let served = self.slots.iter().filter(|slot| slot.served >= Some(healed));
         let mut machines = BTreeSet::from_iter(served.map(|slot| Some(slot.machine.clone())));
         let is_stream = self.generator.is_stream();
-        if is_stream {
-            // A damaged server may respond to polls, and never catch up.
+        if !self.checker.allows_late_reads() {
+            // A damaged server may respond, and never catch up.
             for machine in &self.damaged {
                 machines.remove(&Some(machine.clone()));
             }
         }
-        if machines.is_empty() || !(is_stream || self.checker.allows_late_reads()) {
+        if machines.is_empty()
+            || !(is_stream || self.reads_each_member || self.generator.is_queue())
+        {
             machines = BTreeSet::from([None]);
         }
         let sends = self
@@ -33,15 +35,22 @@ impl PoolState {
             .final_sends()
             .into_iter()
             .map(|send| (send, None));
-        let reads = self.generator.final_operations();
+        let finals = self.generator.final_operations().into_iter();
+        let (dequeues, reads): (Vec<_>, Vec<_>) =
+            finals.partition(|one| one.function == Function::Dequeue);
+        let dequeues = dequeues
+            .into_iter()
+            .skip(self.backlog.left_to_drain())
+            .map(|dequeue| (dequeue, None));
         let left = machines
             .iter()
             .flat_map(|machine| reads.iter().map(|read| (read.clone(), machine.clone())));
         self.phase = ClientPhase::Final {
-            left: sends.chain(left).collect(),
+            left: sends.chain(dequeues).chain(left).collect(),
             healed,
         };
-        self.finals_from = None;
+        // An event has survived if any round delivers it.
+        self.finals_from = self.finals_from.filter(|_| is_stream);
         self.reassign_final_reads();
     }
 
@@ -69,6 +78,11 @@ impl PoolState {
         }
         let slot = &self.slots[client];
         let place = left.iter().position(|read| slot.can_run(read))?;
+        // A drain may find nothing while another consumer holds the elements.
+        let is_busy = self.open[1] > 0 || left[0].0.function == Function::Dequeue;
+        if left[place].0.function == Function::Drain && is_busy {
+            return None;
+        }
         // A client that only reads may not have noticed that its server is no longer the primary.
         let rank = |slot: &ClientSlot| (slot.served >= Some(healed), !slot.reads_only);
         if self
@@ -86,15 +100,26 @@ impl PoolState {
         Some((invocation, machine))
     }
 
-    /// Takes the result of a final operation, which is `None` if it did not succeed.
-    pub(super) fn complete_final(&mut self, open: &PendingOperation, result: Option<&Value>) {
+    /// Takes the result of a final operation.
+    pub(super) fn complete_final(&mut self, open: &PendingOperation, end: Kind, result: &Value) {
+        let (result, is_unknown) = ((end == Kind::Ok).then_some(result), end == Kind::Info);
         if self.generator.is_stream() {
             self.note_delivery(open, result);
             self.continue_stream(open, result);
         } else if result.is_some() {
             self.finals_done += 1;
         } else if let ClientPhase::Final { left, .. } = &mut self.phase {
-            left.push_back((open.invocation.clone(), open.machine.clone()));
+            let again = (open.invocation.clone(), open.machine.clone());
+            match open.invocation.function {
+                // Further unknown outcomes would excuse further elements.
+                Function::Dequeue if self.backlog.only_grows() && is_unknown => {
+                    left.retain(|(other, _)| other.function != Function::Dequeue)
+                }
+                Function::Dequeue => left.push_front(again),
+                // This member may not let clients consume, and nothing is left for it.
+                Function::Drain if self.backlog.has_drained && self.backlog.missing() == 0 => {}
+                _ => left.push_back(again),
+            }
         }
     }
 
@@ -152,6 +177,22 @@ impl PoolState {
                  offset {from} succeeded without an event"
             )
         })
+    }
+
+    /// Returns the machine of the [stalled stream](PoolState::stalled_stream).
+    pub(crate) fn stalled_machine(&self) -> Option<String> {
+        self.stalled.as_ref()?.0.1.clone()
+    }
+
+    /// Returns one of these members that got no final reads, although it may hold data.
+    pub(crate) fn unread_member<'m>(&self, members: &'m [String]) -> Option<&'m str> {
+        let is_read = |name: &String| {
+            !self.damaged.contains(name) && self.slots.iter().any(|slot| slot.machine == *name)
+        };
+        let mut current = members.iter().filter(|name| !self.absent.contains(*name));
+        current
+            .find(|name| members.len() > 1 && !is_read(name))
+            .map(String::as_str)
     }
 
     /// Returns whether any poll has delivered an event.

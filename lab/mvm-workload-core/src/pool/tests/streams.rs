@@ -63,7 +63,7 @@ async fn a_subscription_that_resumes_too_early_is_found_while_clients_work() {
 async fn an_event_without_an_offset_is_a_protocol_error() {
     let client = STREAMS.replace("# CHANGE", "items = [7]");
     let (state, _) = work("stream", &client, |state| state.broken.is_some()).await;
-    let why = state.broken.unwrap();
+    let why = state.broken.unwrap().message;
     assert!(why.starts_with("a client returned 7 from poll"), "{why}");
 }
 

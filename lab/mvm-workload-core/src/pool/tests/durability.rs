@@ -1,0 +1,268 @@
+//! The clients' state and the checks against simulated stores: ones that forget, correct weak ones,
+//! and queues whose dequeues time out.
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+use mvm_check_core::checkers::DataModel;
+use mvm_lab_core::fault::NemesisKind::{Kill, Partition};
+use mvm_topology::WorkloadSection;
+use mvm_verdict::Code;
+use proptest::prelude::*;
+
+use super::*;
+use crate::{checker::CheckResult, coverage::Coverage, faults::Target, hunt::Hunt};
+
+/// One copy of the data of any kind of workload: a list of values for each key.
+#[derive(Clone, Default)]
+struct Store(BTreeMap<String, Vec<Json>>);
+
+impl Store {
+    fn apply(&mut self, kind: DataModel, call: &Json) -> Answer {
+        let (f, value) = (call["f"].as_str().unwrap(), &call["value"]);
+        let list = self.0.entry(call["key"].to_string()).or_default();
+        let balance = |account: &Json| {
+            let sum = |side: &str| -> i64 {
+                let moves = list.iter().filter(|it| it[side] == *account);
+                moves.filter_map(|it| it["amount"].as_i64()).sum()
+            };
+            100 + sum("to") - sum("from")
+        };
+        Answer::ok(match (f, kind) {
+            ("txn", _) => Json::from_iter(value.as_array().unwrap().iter().map(|part| {
+                let call = json!({ "f": part[0], "key": part[1], "value": part[2] });
+                json!([part[0], part[1], self.apply(kind, &call).value])
+            })),
+            ("read" | "r", DataModel::Set | DataModel::Append) => json!(list),
+            ("read", DataModel::Counter) => {
+                json!(list.iter().filter_map(Json::as_i64).sum::<i64>())
+            }
+            ("read", DataModel::Bank) => {
+                Json::from_iter(["a1", "a2", "a3", "a4", "a5"].map(|it| (it, balance(&json!(it)))))
+            }
+            ("read" | "r", _) => json!(list.last()),
+            ("get", _) => json!(String::from_iter(list.iter().filter_map(Json::as_str))),
+            ("poll", _) => {
+                let from = value["from"].as_u64().unwrap() as usize;
+                json!(Vec::from_iter(list.iter().enumerate().skip(from)))
+            }
+            ("dequeue", _) => json!((!list.is_empty()).then(|| list.remove(0))),
+            ("drain", _) => json!(std::mem::take(list)),
+            ("transfer", _) if balance(&value["from"]) < 5 => return Answer::no(),
+            ("cas", _) if list.last() != Some(&value[0]) => return Answer::no(),
+            ("acquire" | "release", _) if list.len().is_multiple_of(2) == (f == "release") => {
+                return Answer::no();
+            }
+            ("acquire" | "generate" | "send", _) => {
+                list.push(value.clone());
+                json!(list.len() - 1)
+            }
+            _ => {
+                list.retain(|_| f != "put");
+                list.push(if f == "cas" { &value[1] } else { value }.clone());
+                value.clone()
+            }
+        })
+    }
+}
+
+/// Runs 300 operations and the final ones, and checks them. `serve` gets the number of the step,
+/// the client and the request. A fault begins at every hundredth step.
+fn simulate(
+    state: &mut PoolState,
+    kind: DataModel,
+    mut serve: impl FnMut(usize, usize, &Json) -> Answer,
+) -> CheckResult {
+    let began = Instant::now();
+    for step in 0..3000 {
+        match step {
+            100 | 200 => state.generator.seal(),
+            300 => state.begin_final_reads(began),
+            _ => {}
+        }
+        if let Some(open) = state.invoke(step % 3) {
+            let call = serde_json::from_str(&open.invocation.request(kind)).unwrap();
+            state.complete(step % 3, &open, &serve(step, step % 3, &call));
+        }
+    }
+    assert_eq!(
+        (&state.broken, state.has_read_all()),
+        (&None, true),
+        "{kind}"
+    );
+    let mut checked = state
+        .checker
+        .final_snapshot()
+        .check(TIMEOUT, state.finals_from());
+    checked.require_durability(None);
+    checked
+}
+
+/// Returns a client for each of three members.
+fn members(kind: DataModel, level: impl std::fmt::Display, seed: u64) -> PoolState {
+    let text = format!(
+        "machines.n.count = 3\n[workload]\nkind = '{kind}'\nconsistency = '{level}'\nport = 1\n\
+         clients = 3\nprogram = ['python3']"
+    );
+    let spec = spec_in(Path::new(""), &text, Request::default()).unwrap();
+    let mut state = PoolState::new(&spec, seed, tempfile::tempfile().unwrap(), Instant::now());
+    state.phase = ClientPhase::Work;
+    state
+}
+
+#[test]
+fn a_store_that_forgets_at_each_restart_fails_in_every_kind_and_level() {
+    let names = "register kv set counter append rw-register bank queue fifo-queue lock mutex \
+                 unique-ids increasing-ids stream";
+    for name in names.split(' ') {
+        let kind = WorkloadSection::kind_named(name).unwrap().model().unwrap();
+        for level in kind.levels() {
+            for (forgets, expected) in [(false, Validity::Valid), (true, Validity::Invalid)] {
+                let mut store = Store::default();
+                let checked = simulate(&mut members(kind, level, 1), kind, |step, _, call| {
+                    store
+                        .0
+                        .retain(|_, _| !(forgets && matches!(step, 100 | 200)));
+                    store.apply(kind, call)
+                });
+                let verdict = checked.verdict;
+                assert_eq!(
+                    verdict.validity, expected,
+                    "{kind} {level}: {}",
+                    verdict.reason
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn members_that_never_agree_neither_pass_nor_lose_anything() {
+    for kind in [DataModel::Append, DataModel::RwRegister, DataModel::Bank] {
+        let mut copies = [Store::default(), Store::default()];
+        let checked = simulate(
+            &mut members(kind, "serializable", 1),
+            kind,
+            |step, client, call| copies[usize::from(step >= 300 && client == 2)].apply(kind, call),
+        );
+        assert!(
+            checked
+                .verdict
+                .reason
+                .starts_with("the members never agreed"),
+            "{kind}"
+        );
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+
+    #[test]
+    fn writes_of_unknown_outcome_may_be_late_or_never_happen(seed: u64) {
+        use DataModel::{Append, Bank, Counter, Kv, Register, RwRegister, Set};
+        for kind in [Append, Bank, Counter, Kv, Register, RwRegister, Set] {
+            let (mut store, mut random) = (Store::default(), Rng::with_seed(seed));
+            let (mut state, mut late) = (members(kind, kind.levels()[1], seed), Vec::new());
+            let checked = simulate(&mut state, kind, |step, _, call| {
+                if step < 300 && random.u32(0..20) == 0 {
+                    late.extend(random.bool().then(|| call.clone()));
+                    return Answer::info("timeout");
+                }
+                if step == 300 || random.u32(0..30) == 0 {
+                    late.drain(..).for_each(|call| drop(store.apply(kind, &call)));
+                }
+                store.apply(kind, call)
+            });
+            prop_assert!(checked.durability.is_complete(), "{kind}: {:?}", checked.durability);
+        }
+    }
+
+    #[test]
+    fn last_writer_wins_loses_nothing_whatever_its_clocks_say(seed: u64) {
+        let (kind, mut random) = (DataModel::RwRegister, Rng::with_seed(seed));
+        let mut log = Vec::new();
+        let checked = simulate(&mut members(kind, "read-committed", seed), kind, |_, _, call| {
+            let mut store = Store::default();
+            log.iter().for_each(|call| drop(store.apply(kind, call)));
+            log.insert(random.usize(..=log.len()), call.clone());
+            store.apply(kind, call)
+        });
+        prop_assert!(checked.durability.is_complete(), "{:?}", checked.durability);
+    }
+}
+
+#[test]
+fn timeouts_hide_a_loss_only_while_clients_dequeue() {
+    for (dequeues, is_lossy, expected) in [
+        (Dequeues::Always, true, (Validity::Valid, false)),
+        (Dequeues::UntilUnknown, true, (Validity::Invalid, false)),
+        (Dequeues::Final, true, (Validity::Invalid, false)),
+        (Dequeues::UntilUnknown, false, (Validity::Valid, true)),
+        (Dequeues::Final, false, (Validity::Valid, true)),
+    ] {
+        let (mut state, mut store) = (working("queue"), Store::default());
+        state.backlog.dequeues = dequeues;
+        let checked = simulate(&mut state, DataModel::Queue, |step, client, call| {
+            if is_lossy && call["value"].as_i64().is_some_and(|it| it % 10 == 0) {
+                Answer::ok(Json::Null)
+            } else if call["f"] == "dequeue" && client == 0 && step > 30 {
+                if !is_lossy {
+                    store.apply(DataModel::Queue, call);
+                }
+                Answer::info("timeout")
+            } else {
+                store.apply(DataModel::Queue, call)
+            }
+        });
+        let found = (checked.verdict.validity, state.backlog.has_kept_additions());
+        assert_eq!(found, expected, "{dequeues:?}");
+    }
+}
+
+#[test]
+fn a_queue_without_dequeue_grows_and_is_drained_at_each_member() {
+    let (kind, mut stores) = (DataModel::Queue, vec![Store::default(); 3]);
+    let mut state = members(kind, "linearizable", 1);
+    let checked = simulate(&mut state, kind, |step, client, call| match step {
+        300 => Answer::info("timeout"),
+        _ if call["f"] == "dequeue" => Answer::fail("unsupported"),
+        _ => stores[client].apply(kind, call),
+    });
+    assert_eq!(checked.verdict.validity, Validity::Valid);
+    assert!(state.coverage.succeeded() > 290);
+}
+
+#[test]
+fn a_hunt_rules_out_a_hidden_loss_under_each_kind_of_fault() {
+    let hunt = Hunt::new(1);
+    let mut sum = Coverage::default();
+    for (kind, expected, gaps) in [
+        (Kill, Dequeues::Final, vec![]),
+        (Partition, Dequeues::Always, vec![Code::HiddenLoss]),
+        (Partition, Dequeues::Final, vec![]),
+    ] {
+        if !sum.gaps().is_empty() {
+            hunt.close();
+        }
+        assert_eq!(hunt.next_episode().dequeues, expected);
+        let (mut episode, only_adds) = (Coverage::default(), expected == Dequeues::Final);
+        if only_adds {
+            episode.losses.begin_additions(false);
+        }
+        episode.count_fault(kind, Target::All);
+        episode.count_missing_elements(usize::from(!only_adds), only_adds);
+        sum.add(&serde_json::from_value(json!(episode)).unwrap());
+        assert_eq!(Vec::from_iter(sum.gaps().iter().map(|gap| gap.code)), gaps);
+    }
+}
+
+#[test]
+fn only_long_cuts_and_failovers_need_a_reconciliation() {
+    for (hold, changes, expected) in [(8, 0, None), (8, 1, Some(2)), (180, 0, Some(20))] {
+        let mut system = Coverage::default().system;
+        system.note_hold(Duration::from_secs(hold));
+        system.note_failovers(None, changes);
+        assert_eq!(system.reconciliation(), expected.map(Duration::from_secs));
+    }
+}
