@@ -60,3 +60,49 @@ for line in sys.stdin:
         test.expect("test . --seed 1 --time 3s", code, words);
     }
 }
+
+/// A queue or streams in a file. With `LOSSY`, the queue drops every tenth element.
+const COLLECTIONS: &str = r#"
+import dbm.dumb, json, shelve, sys
+for line in sys.stdin:
+    call, answer = json.loads(line), {"type": "ok"}
+    f, value = call["f"], call["value"]
+    with shelve.Shelf(dbm.dumb.open("data"), writeback=True) as data:
+        items = data.setdefault(str(call["key"]), [])
+        if f in ("enqueue", "send") and not (LOSSY and value % 10 == 0):
+            answer["value"] = len(items)
+            items.append(value)
+        elif f == "dequeue" and items:
+            data["dequeues"] = count = data.get("dequeues", 0) + 1
+            answer["value"] = items.pop(0)
+            if count % 3 == 0:
+                answer = {"type": "info", "error": "timeout"}
+        elif f in ("drain", "setup"):
+            answer["value"] = items[:]
+            data.clear()
+        elif f == "poll":
+            start = max(value["from"], min(3, len(items)))
+            gap = [{"gap": start}] * (start > value["from"])
+            answer["value"] = gap + list(enumerate(items))[start:]
+    print(json.dumps(answer), flush=True)
+"#;
+
+#[test]
+fn a_queue_whose_dequeues_time_out_is_decided() {
+    for (lossy, code, words) in [("False", 0, "passed"), ("True", 1, "[lost-data]")] {
+        let test = Test::new(&TOPOLOGY.replace("register", "queue"), "pass");
+        test.write("client.py", &COLLECTIONS.replace("LOSSY", lossy));
+        let run = test.run_of(&test.expect("test . --time 3s", code, words));
+        assert_eq!(test.saved(&run)["dequeues"], "until-unknown");
+        test.expect("test . --for 1s --time 3s --jobs 1", code, words);
+    }
+}
+
+#[test]
+fn a_gap_over_acknowledged_events_needs_a_declared_retention() {
+    for (rule, code) in [("", 1), ("[verdict]\nallow.stream-gap = true", 0)] {
+        let test = Test::new(&(TOPOLOGY.replace("register", "stream") + rule), "pass");
+        test.write("client.py", &COLLECTIONS.replace("LOSSY", "False"));
+        test.expect("test .", code, "[stream-gap]");
+    }
+}
