@@ -5,6 +5,7 @@ mod episode;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -41,6 +42,12 @@ struct HuntState {
     coverage: Coverage,
     first_leaders: BTreeMap<String, u32>,
     failovers: Failovers,
+    /// The parts of `coverage`, each with its run directory.
+    counted: Vec<(PathBuf, Coverage)>,
+    /// The plan of each run that asked for one.
+    plans: BTreeMap<PathBuf, Episode>,
+    /// The plans of discarded runs, which come before new ones.
+    returned: Vec<Episode>,
 }
 
 impl HuntState {
@@ -83,12 +90,6 @@ impl Hunt {
         state.coverage.missing_faults()
     }
 
-    /// Returns whether a further episode must try an operation, or rule out a hidden loss.
-    pub fn is_undecided(&self) -> bool {
-        let coverage = &self.0.lock().coverage;
-        !coverage.operation_gaps(&BTreeMap::new()).is_empty()
-    }
-
     /// Returns the essential kinds that have not hit a role yet, such as `kill of db`.
     pub fn missing_of_roles(&self) -> BTreeSet<String> {
         let state = self.0.lock();
@@ -121,6 +122,25 @@ impl Hunt {
         }
     }
 
+    /// Returns the plan for the run with this directory.
+    pub(crate) fn episode_for(&self, run: &Path) -> Episode {
+        let returned = self.0.lock().returned.pop();
+        let episode = returned.unwrap_or_else(|| self.next_episode());
+        self.0.lock().plans.insert(run.to_owned(), episode.clone());
+        episode
+    }
+
+    /// Takes back the coverage of the run with this directory. The next run gets its plan.
+    pub fn discard(&self, run: &Path) {
+        let state = &mut *self.0.lock();
+        state.returned.extend(state.plans.remove(run));
+        state.counted.retain(|(directory, _)| directory != run);
+        state.coverage = Coverage::default();
+        for (_, coverage) in &state.counted {
+            state.coverage.add(coverage);
+        }
+    }
+
     /// Notes the faults that the episodes must cover together.
     pub(crate) fn expect(&self, shape: &Shape, left_out: &[OmittedFault]) {
         let mut state = self.0.lock();
@@ -138,14 +158,33 @@ impl Hunt {
     }
 
     /// Adds the coverage of an episode that was interrupted.
-    pub(crate) fn add_coverage(&self, coverage: &Coverage) {
-        self.0.lock().coverage.add(coverage);
+    pub(crate) fn add_coverage(&self, run: &Path, coverage: &Coverage) {
+        let mut state = self.0.lock();
+        state.coverage.add(coverage);
+        state.counted.push((run.to_owned(), coverage.clone()));
     }
 
     /// Adds the coverage and the failover times of an episode.
-    pub(crate) fn add(&self, coverage: &Coverage, failovers: Failovers) {
-        let mut state = self.0.lock();
-        state.coverage.add(coverage);
-        state.failovers.merge(failovers);
+    pub(crate) fn add(&self, run: &Path, coverage: &Coverage, failovers: Failovers) {
+        self.add_coverage(run, coverage);
+        self.0.lock().failovers.merge(failovers);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::faults::Target;
+
+    #[test]
+    fn a_discarded_run_returns_its_plan_and_covers_nothing() {
+        let (hunt, mut coverage) = (Hunt::new(1), Coverage::default());
+        coverage.count_fault(NemesisKind::Kill, Target::All);
+        let [kept, spoiled, again] = ["a", "b", "c"].map(Path::new);
+        hunt.add_coverage(kept, &coverage);
+        let before = (hunt.episode_for(spoiled), hunt.coverage());
+        hunt.add_coverage(spoiled, &coverage);
+        hunt.discard(spoiled);
+        assert_eq!((hunt.episode_for(again), hunt.coverage()), before);
     }
 }

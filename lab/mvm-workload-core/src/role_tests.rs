@@ -91,7 +91,7 @@ fn a_hunt_ends_with_what_its_roles_still_lack() {
         {
             coverage.count_hit(&fault, &shape.sites);
         }
-        hunt.add_coverage(&coverage);
+        hunt.add_coverage("run".as_ref(), &coverage);
     };
     run_episode();
     assert_eq!(hunt.close(), []);
