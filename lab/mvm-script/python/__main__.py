@@ -43,19 +43,19 @@ def main(arguments: List[str]) -> int:
 
         names["test_script"] = names["run_tests"] = repl.outlived(names["test_script"])
         repl.run(engine, names)
-        verdict, message = "passed", None
+        result = {}
     else:
         if seed is not None:
             engine.watch_modules(path)
-        verdict, message = script.run(path, names)
+        result = script.run(path, names)
         if seed is not None:
             engine.record_modules()
     preparation.end()
     flush()
-    engine.tell("test", {"finished": {"verdict": verdict, "message": message}})
+    engine.tell("test", {"finished": result})
     # The engine still reads the real stream, but no longer serves requests.
     sys.stdout = sys.__stdout__
-    return 0 if verdict == "passed" else 1
+    return 1 if "exception" in result else 0
 
 
 class Printed(io.TextIOBase):

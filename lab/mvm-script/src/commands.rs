@@ -177,7 +177,12 @@ impl ScriptSession<'_> {
             status: ended.status,
             duration_ms: milliseconds(began.elapsed()),
         });
-        Ok(ended.to_json())
+        let mut response = ended.to_json();
+        if ended.status != 0 {
+            response["doubts"] =
+                serde_json::json!(Vec::from_iter(inner.shortage_in(&ended.stderr)));
+        }
+        Ok(response)
     }
 
     /// Starts a detached command, which may stop the machine.
@@ -226,10 +231,13 @@ impl ScriptSession<'_> {
         let started = self.command_started(number)?;
         match mvm_clock::timeout(timeout.get(), started.ended.wait_for(Option::is_some)).await {
             Ok(ended) => Ok(ended.unwrap_or_default().to_json()),
-            Err(_elapsed) => Err(RequestError::assertion(format!(
-                "the command did not end within {}",
-                mvm_text::duration::show(timeout.get())
-            ))),
+            Err(_elapsed) => Err(RequestError::timeout(
+                timeout.get(),
+                format!(
+                    "the command did not end within {}",
+                    mvm_text::duration::show(timeout.get())
+                ),
+            )),
         }
     }
 

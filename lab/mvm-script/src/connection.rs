@@ -90,21 +90,22 @@ pub(crate) async fn serve_in_turns(
     let mut reply: Option<Value> = None;
     loop {
         let finished = session.take_result();
-        let turn = async {
-            let has_left = match &reply {
-                Some(reply) => write(&mut writer, reply).await.is_err(),
-                None => false,
-            };
-            if has_left || finished.is_some() {
-                return Ok(None);
-            }
-            timeout(allowed, reader.until_wait()).await.map_err(|_| {
+        let turn =
+            async {
+                let has_left = match &reply {
+                    Some(reply) => write(&mut writer, reply).await.is_err(),
+                    None => false,
+                };
+                if has_left || finished.is_some() {
+                    return Ok(None);
+                }
+                timeout(allowed, reader.until_wait()).await.map_err(|_| {
                 let allowed = mvm_text::duration::show(allowed);
-                io::Error::other(format!(
+                io::Error::new(io::ErrorKind::TimedOut, format!(
                     "the script was stopped after it had not waited for the lab for {allowed}"
                 ))
             })?
-        };
+            };
         let Some((lines, until)) = on_host(turn).await? else {
             return Ok(finished);
         };

@@ -9,6 +9,7 @@ use std::{
 use mvm_fault_core::Fault;
 use mvm_lab_core::run_folder::shell_line;
 use mvm_text::duration::show;
+use mvm_verdict::{Code, Evidence};
 use serde_json::{Value, json};
 
 use crate::{
@@ -35,6 +36,7 @@ impl ScriptSession<'_> {
                     }
                     done => done,
                 }
+                .map_err(|error| error.on(name))
             }
             ScriptRequest::Network(verb) => self.network_verb(verb),
             ScriptRequest::Test(verb) => Ok(self.test_verb(verb)),
@@ -42,7 +44,10 @@ impl ScriptSession<'_> {
             ScriptRequest::Faults => Ok(self.faults()),
             ScriptRequest::Revert(id) => self.revert(id).await,
             ScriptRequest::Workload(arguments) => match self.workload {
-                Some(workload) => Ok(workload.run_for_script(self.run, arguments).await?),
+                Some(workload) => {
+                    let ended = workload.run_for_script(self.run, arguments).await;
+                    ended.map_err(|error| RequestError::of_workload(self.run, error))
+                }
                 None => Err(RequestError::value(
                     "there is no workload here: only `mvm-ci test` runs one, if the topology has a section [workload]",
                 )),
@@ -57,7 +62,8 @@ impl ScriptSession<'_> {
                 self.start(machine, allow_reboot).await
             }
             MachineVerb::WaitUntilHealthy => {
-                self.ensure_up(machine).await?.wait_until_healthy().await?;
+                let inner = self.ensure_up(machine).await?;
+                inner.wait_until_healthy().await.map_err(Evidence::from)?;
                 Ok(Value::Null)
             }
             MachineVerb::Connect => self.ensure_up(machine).await.map(|_| Value::Null),
@@ -73,11 +79,14 @@ impl ScriptSession<'_> {
                 };
                 match mvm_clock::timeout(timeout.get(), ended).await {
                     Ok(ended) => ended,
-                    Err(_elapsed) => Err(RequestError::assertion(format!(
-                        "machine {} was not off within {}",
-                        machine.inner.name(),
-                        show(timeout.get())
-                    ))),
+                    Err(_elapsed) => Err(RequestError::timeout(
+                        timeout.get(),
+                        format!(
+                            "machine {} was not off within {}",
+                            machine.inner.name(),
+                            show(timeout.get())
+                        ),
+                    )),
                 }
             }
             MachineVerb::Crash => {
@@ -196,10 +205,9 @@ impl ScriptSession<'_> {
                 if inner.console().write(text.as_bytes()).await {
                     Ok(Value::Null)
                 } else {
-                    Err(RequestError::machine(format!(
-                        "could not type on the console of {}: it is off",
-                        inner.name()
-                    )))
+                    let name = inner.name();
+                    let message = format!("could not type on the console of {name}: it is off");
+                    Err(Evidence::new(Code::TestError, message).into())
                 }
             }
             MachineVerb::AttachCommand { kind } => self.attach_command(machine, &kind),

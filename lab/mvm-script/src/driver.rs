@@ -20,6 +20,10 @@ const FILES: &[(&str, &str)] = &[
         include_str!("../python/mvm_ci_driver/bisection.py"),
     ),
     (
+        "defined_tests.py",
+        include_str!("../python/mvm_ci_driver/defined_tests.py"),
+    ),
+    (
         "duration.py",
         include_str!("../python/mvm_ci_driver/duration.py"),
     ),
@@ -30,6 +34,10 @@ const FILES: &[(&str, &str)] = &[
     (
         "errors.py",
         include_str!("../python/mvm_ci_driver/errors.py"),
+    ),
+    (
+        "evidence.py",
+        include_str!("../python/mvm_ci_driver/evidence.py"),
     ),
     (
         "faults.py",
@@ -146,6 +154,11 @@ mod tests {
     #[test]
     fn the_debugger_steps_by_events_and_bisects() {
         check(include_str!("../tests/travel.py"));
+    }
+
+    #[test]
+    fn a_script_reports_its_evidence_and_the_tests_that_it_left_out() {
+        check(include_str!("../tests/endings.py"));
     }
 
     #[test]

@@ -6,16 +6,14 @@ use std::{
 };
 
 use mvm_clock::Instant;
-use mvm_lab_core::{
-    machine::{Machine, MachineError},
-    wait::POLL_INTERVAL,
-};
+use mvm_lab_core::{machine::Machine, wait::POLL_INTERVAL};
 use mvm_text::{listed, quoted};
 use mvm_topology::dependencies;
+use mvm_verdict::Evidence;
 use serde_json::Value;
 
 use crate::{
-    machine::{FAILED_START_GRACE, ScriptMachine},
+    machine::{FAILED_START_GRACE, NOT_STARTED, ScriptMachine},
     session::ScriptSession,
     wire::{RequestError, RequestResult},
 };
@@ -43,12 +41,13 @@ impl ScriptSession<'_> {
             let others = self.machines.values();
             let missing = others
                 .filter(|other| !Arc::ptr_eq(other, machine))
-                .find_map(|other| other.missing(began));
-            if let Some(why) = missing {
-                return RequestError::machine(format!(
+                .find_map(|other| Some((other.inner.name(), other.missing(began)?)));
+            if let Some((other, why)) = missing {
+                let message = format!(
                     "stopped waiting on {}, because another machine is missing: {why}",
                     machine.inner.name()
-                ));
+                );
+                return Evidence::new(NOT_STARTED, message).on(other).into();
             }
             mvm_clock::sleep(POLL_INTERVAL).await;
         }
@@ -79,7 +78,7 @@ impl ScriptSession<'_> {
             let starting = Arc::clone(machine);
             self.finish(async move {
                 let _turn = turn;
-                starting.start().await
+                starting.start().await.map_err(RequestError::of_start)
             })
             .await?;
         }
@@ -150,7 +149,7 @@ impl ScriptSession<'_> {
                 machine.inner.shutdown(SHUTDOWN_TIMEOUT).await?;
             }
             if reboots {
-                machine.start().await?;
+                machine.start().await.map_err(RequestError::of_start)?;
                 // This start supersedes an earlier one that failed.
                 machine.take_start_error();
             }
@@ -164,10 +163,10 @@ impl ScriptSession<'_> {
     /// wait.
     async fn finish(
         &self,
-        change: impl Future<Output = Result<(), MachineError>> + Send + 'static,
+        change: impl Future<Output = Result<(), RequestError>> + Send + 'static,
     ) -> Result<(), RequestError> {
         match self.run.background.finish(change).await {
-            Some(changed) => Ok(changed?),
+            Some(changed) => changed,
             None => Err(RequestError::machine("the run is over")),
         }
     }
@@ -183,7 +182,7 @@ impl ScriptSession<'_> {
             return Ok(Value::Null);
         };
         if let Some(error) = machine.take_start_error() {
-            return Err(error.into());
+            return Err(RequestError::of_start(error));
         }
         if machine.is_up().await {
             return Ok(Value::Null);

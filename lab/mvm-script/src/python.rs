@@ -27,7 +27,7 @@ use mvm_lab_core::{
 };
 use mvm_machine_core::path_variable;
 use mvm_machine_core::process::{Child, Exit, Keeper, PathGuard, ProcessError};
-use mvm_verdict::Verdict;
+use mvm_verdict::{Code, Evidence};
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -39,9 +39,10 @@ use tokio::{
 use crate::{
     connection::{self, Answer},
     driver,
+    machine::NOT_STARTED,
     preparation::{Preparation, ScriptAttempt},
-    session::ScriptSession,
-    wire::ScriptVerdict,
+    session::{ScriptResult, ScriptSession},
+    wire::PreparationMode,
     workload::Workload,
 };
 
@@ -171,7 +172,7 @@ pub(crate) async fn run_script(
             () = attempt.abandoned() => None,
         };
         match (attempt.finish(), outcome) {
-            (_, Some(Err(failure))) if failure.conclusion().verdict() == Verdict::Interrupted => {
+            (_, Some(Err(failure))) if failure.code == Code::Interrupted => {
                 return Err(failure);
             }
             (Some(miss), _) => preparation.note_miss(miss),
@@ -199,12 +200,22 @@ pub(crate) async fn run(
     let outcome = match mvm_clock::timeout(allowed, started.serve(&session, attempt, allowed)).await
     {
         Ok(outcome) => outcome,
-        Err(_elapsed) => Err(Failure::broken(format!(
-            "the script did not end within {allowed} and was stopped",
-            allowed = mvm_text::duration::show(allowed)
-        ))),
+        Err(_elapsed) => {
+            let limit = mvm_text::duration::show(allowed);
+            let message = format!("the script did not end within {limit} and was stopped");
+            Err(Evidence::new(Code::Timeout, message).after_waiting(allowed))
+        }
     };
-    outcome.map_err(|failure| attribute_failure(failure, session.take_start_error()))?;
+    // A script that ends during a replay is started again, and may then take another course.
+    if attempt.and_then(ScriptAttempt::mode) == Some(PreparationMode::Replay) {
+        return outcome.map(drop);
+    }
+    let tests_not_run =
+        outcome.map_err(|failure| with_start_error(failure, session.take_start_error()))?;
+    for name in tests_not_run {
+        let message = format!("the script defines {name}, but never ran it; call it");
+        run.report(Evidence::new(Code::TestNotRun, message).about(name));
+    }
     if is_script {
         for machine in session.machines.values() {
             machine.finish_first_start().await;
@@ -248,19 +259,21 @@ fn early_exit(exit: Option<Exit>) -> Failure {
     })
 }
 
-/// Attributes a script's failure to a machine that did not start, if there is one. Such a failure
-/// is no evidence against the system under test.
-fn attribute_failure(failure: Failure, failed_start: Option<MachineError>) -> Failure {
-    match failed_start.map(Failure::from) {
-        Some(start) if failure.conclusion().verdict() == Verdict::Failed => Failure::of_released(
-            start.conclusion().verdict(),
-            format!(
-                "{}\nwithout this machine the script failed:\n{}",
-                start.message, failure.message
-            ),
-        ),
-        _ => failure,
+/// Adds a failed start that the script has not seen to its failure.
+fn with_start_error(failure: Failure, error: Option<MachineError>) -> Failure {
+    let Some(error) = error else {
+        return failure;
+    };
+    let message = format!("a machine did not start: {error}");
+    if error.is_assertion() {
+        // The system under test kept it from starting, which explains nothing away.
+        return failure.with_details([message]);
     }
+    let machine = Evidence::from(error).machine;
+    failure.with_doubts([Evidence {
+        machine,
+        ..Evidence::new(NOT_STARTED, message)
+    }])
 }
 
 /// A running Python process. Dropping it kills the process.
@@ -334,7 +347,7 @@ impl PythonProcess {
         session: &ScriptSession<'_>,
         attempt: Option<&ScriptAttempt<'_>>,
         allowed: Duration,
-    ) -> Outcome {
+    ) -> ScriptResult {
         let mut loggers = JoinSet::new();
         for lines in self.output.drain(..) {
             loggers.spawn(lines);
@@ -361,13 +374,13 @@ impl PythonProcess {
         // Leftover threads, and children that hold the output open, must not delay the verdict.
         let _ =
             mvm_clock::on_host(async { mvm_clock::timeout(PYTHON_EXIT_TIMEOUT, exit).await }).await;
-        match served.map_err(|error| Failure::trouble(&error))? {
-            Some(finished) if finished.end == ScriptVerdict::Passed => Ok(()),
-            Some(finished) => Err(Failure::of_released(
-                finished.end.into(),
-                finished.message.unwrap_or_default(),
-            )),
-            None => Err(early_exit(self.child.try_exit())),
+        match served {
+            Ok(Some(result)) => result,
+            Ok(None) => Err(early_exit(self.child.try_exit())),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                Err(Evidence::new(Code::TestError, error.to_string()))
+            }
+            Err(error) => Err(Failure::trouble(&error)),
         }
     }
 }
@@ -442,6 +455,8 @@ fn log_output(
 
 #[cfg(test)]
 mod tests {
+    use mvm_verdict::Verdict;
+
     use super::*;
 
     #[test]
@@ -451,12 +466,12 @@ mod tests {
                 machine: "b".to_owned(),
             })
         };
-        let failure = attribute_failure(Failure::broken("no ping"), off());
+        let failure = with_start_error(Failure::broken("no ping"), off());
         assert_eq!(failure.conclusion().verdict(), Verdict::Unknown);
         for part in ["machine b", "no ping"] {
-            assert!(failure.message.contains(part), "{}", failure.message);
+            assert!(failure.to_string().contains(part), "{failure}");
         }
-        let failure = attribute_failure(Failure::broken("no ping"), None);
+        let failure = with_start_error(Failure::broken("no ping"), None);
         assert_eq!(failure.conclusion().verdict(), Verdict::Failed);
     }
 

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use mvm_lab_core::scenario::{Scenario, ScenarioFuture};
+use mvm_lab_core::scenario::{Run, Scenario, ScenarioFuture};
 use mvm_topology::{Definition, FileError, SCRIPT_FILE, Selection, TOPOLOGY_FILE, Topology};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -83,19 +83,27 @@ impl ScriptTest {
 
     /// [`ScriptTest::scenario`] for a script that may run a workload.
     pub fn scenario_with(self, workload: Option<Arc<dyn Workload>>) -> Scenario {
-        let allowed = self.topology.script.timeout;
+        let test = Arc::new(self);
         Scenario {
-            name: self.name.into(),
-            about: format!("the script {}", self.script.display()).into(),
-            topology: self.topology,
+            name: test.name.clone().into(),
+            about: format!("the script {}", test.script.display()).into(),
+            topology: test.topology.clone(),
             prepare: None,
             run: Box::new(move |run| -> ScenarioFuture<'_> {
-                let (script, workload) = (self.script.clone(), workload.clone());
-                Box::pin(async move {
-                    python::run_script(run, &script, allowed, workload.as_deref()).await
-                })
+                let (test, workload) = (Arc::clone(&test), workload.clone());
+                Box::pin(async move { test.run(run, workload.as_deref()).await })
             }),
         }
+    }
+
+    /// Runs the script on the machines of a run.
+    pub fn run<'a>(
+        &'a self,
+        run: &'a Run,
+        workload: Option<&'a dyn Workload>,
+    ) -> ScenarioFuture<'a> {
+        let allowed = self.topology.script.timeout;
+        Box::pin(python::run_script(run, &self.script, allowed, workload))
     }
 }
 

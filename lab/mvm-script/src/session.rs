@@ -10,10 +10,9 @@ use mvm_lab_core::{
     event::{Event, StepOutcome, milliseconds},
     machine::{Machine, MachineError},
     network::Capture,
-    scenario::Run,
+    scenario::{Outcome, Run},
 };
 use mvm_machine_core::cache::ContentKey;
-use mvm_verdict::Verdict;
 use parking_lot::Mutex as SyncMutex;
 use serde_json::Value;
 
@@ -22,17 +21,14 @@ use crate::{
     firewall::FirewallTracker,
     machine::ScriptMachine,
     wire::{
-        LabDescription, MachineDescription, PreparationMode, RequestError, ScriptVerdict, TestVerb,
+        LabDescription, MachineDescription, PreparationMode, RequestError, ScriptException,
+        TestVerb,
     },
     workload::Workload,
 };
 
-/// The result that a script reports at its end.
-#[derive(Debug)]
-pub(crate) struct ScriptResult {
-    pub(crate) end: ScriptVerdict,
-    pub(crate) message: Option<String>,
-}
+/// The tests that a script has left out, or the evidence of the exception that ended it.
+pub(crate) type ScriptResult = Outcome<Vec<String>>;
 
 /// A script's view of a run.
 pub(crate) struct ScriptSession<'r> {
@@ -128,11 +124,12 @@ impl<'r> ScriptSession<'r> {
                 let hash = ContentKey::of("module").text(&hash).finish();
                 self.run.note_input(format!("the module {name}"), &hash);
             }
-            TestVerb::Finished { verdict, message } => {
-                *self.finished.lock() = Some(ScriptResult {
-                    end: verdict,
-                    message,
-                });
+            TestVerb::Finished {
+                exception,
+                tests_not_run,
+            } => {
+                let failure = exception.map(|exception| exception.into_evidence(self.run));
+                *self.finished.lock() = Some(failure.map_or(Ok(tests_not_run), Err));
             }
         }
         Value::Null
@@ -149,13 +146,13 @@ impl<'r> ScriptSession<'r> {
         subtests.iter().map(|(name, _)| name.clone()).collect()
     }
 
-    fn subtest_ended(&self, name: String, error: Option<String>) {
+    fn subtest_ended(&self, name: String, error: Option<ScriptException>) {
         let began = self.subtests.lock().pop().map(|(_, began)| began);
-        let outcome = match error {
+        let outcome = match error.map(|error| error.into_evidence(self.run)) {
             None => StepOutcome::Passed,
-            Some(message) => StepOutcome::Failed {
-                verdict: Verdict::Failed,
-                message,
+            Some(failure) => StepOutcome::Failed {
+                verdict: self.run.verdict_of(&failure),
+                message: failure.message,
             },
         };
         self.run.recorder.record(Event::StepEnded {

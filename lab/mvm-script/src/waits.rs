@@ -231,7 +231,7 @@ impl ScriptSession<'_> {
                 .take_start_error()
                 .or_else(|| machine.inner.take_lost());
             if let Some(error) = missing {
-                return Err(error.into());
+                return Err(RequestError::of_start(error));
             }
             mvm_clock::sleep(POLL_INTERVAL).await;
             // Detects an exit, which flushes the last lines. Skipped during a start, when there is

@@ -1,8 +1,8 @@
 //! The protocol between the Python driver and this engine: one JSON object per line.
 //!
 //! A request is `{"id": N, "ask": {AREA: WHAT}}`. A response is `{"id": N, "value": ...}` or
-//! `{"id": N, "error": {"kind", "message"}}`. Responses may come in any order, and `{"cancel": N}`
-//! cancels a request.
+//! `{"id": N, "error": {"kind", "message", "evidence"}}`. Responses may come in any order, and
+//! `{"cancel": N}` cancels a request.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,14 +10,14 @@ use mvm_agent::client::AgentError;
 use mvm_fabric::ChangeError;
 use mvm_fault_core::{Directions, Fault, FaultId};
 use mvm_lab_core::{
-    event::LogLevel,
+    event::{LogLevel, milliseconds},
     fault::FaultError,
     machine::{MachineError, is_refused_fault},
     network::NetworkError,
-    scenario::Failure,
+    scenario::Run,
     wait::WaitError,
 };
-use mvm_verdict::Verdict;
+use mvm_verdict::{Code, Evidence, Verdict};
 use serde::{
     Deserialize, Deserializer, Serialize,
     de::{Error as _, IgnoredAny},
@@ -244,7 +244,7 @@ pub(crate) enum TestVerb {
     },
     SubtestEnded {
         name: String,
-        error: Option<String>,
+        error: Option<ScriptException>,
     },
     /// The script sleeps during its preparation. The record compares the seconds.
     Sleep(IgnoredAny),
@@ -258,29 +258,29 @@ pub(crate) enum TestVerb {
         hash: String,
     },
     Finished {
-        verdict: ScriptVerdict,
-        message: Option<String>,
+        exception: Option<ScriptException>,
+        /// The tests that the script defines and has not run.
+        #[serde(default)]
+        tests_not_run: Vec<String>,
     },
 }
 
-/// The verdict that a script reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum ScriptVerdict {
-    Passed,
-    Failed,
-    Trouble,
-    Interrupted,
+/// An exception that has ended a script or a subtest.
+#[derive(Debug, Deserialize)]
+pub(crate) struct ScriptException {
+    evidence: Box<Evidence>,
+    /// The time since it was raised, which handlers and `finally` blocks took.
+    age_ms: u64,
 }
 
-impl From<ScriptVerdict> for Verdict {
-    fn from(end: ScriptVerdict) -> Verdict {
-        match end {
-            ScriptVerdict::Passed => Verdict::Passed,
-            ScriptVerdict::Failed => Verdict::Failed,
-            ScriptVerdict::Trouble => Verdict::Unknown,
-            ScriptVerdict::Interrupted => Verdict::Interrupted,
+impl ScriptException {
+    /// Returns the evidence. A timeout is dated at the end of its wait, whose load may excuse it.
+    pub(crate) fn into_evidence(mut self, run: &Run) -> Evidence {
+        if self.evidence.waited_ms.is_some() {
+            let at_ms = milliseconds(run.recorder.elapsed()).saturating_sub(self.age_ms);
+            self.evidence.at_ms.get_or_insert(at_ms);
         }
+        *self.evidence
     }
 }
 
@@ -332,6 +332,8 @@ pub(crate) enum ResponseBody {
 pub(crate) struct RequestError {
     kind: ExceptionKind,
     message: String,
+    /// Comes back if the exception ends the script.
+    evidence: Option<Box<Evidence>>,
 }
 
 /// Selects the exception class in the script.
@@ -347,18 +349,51 @@ enum ExceptionKind {
 }
 
 impl RequestError {
-    pub(crate) fn assertion(message: impl Into<String>) -> RequestError {
+    fn new(is_assertion: bool, evidence: Evidence) -> RequestError {
         RequestError {
-            kind: ExceptionKind::Assertion,
-            message: message.into(),
+            kind: if is_assertion {
+                ExceptionKind::Assertion
+            } else {
+                ExceptionKind::Machine
+            },
+            message: evidence.message.clone(),
+            evidence: Some(Box::new(evidence)),
         }
     }
 
+    pub(crate) fn assertion(message: impl Into<String>) -> RequestError {
+        Evidence::broken(message).into()
+    }
+
+    pub(crate) fn timeout(waited: Duration, message: String) -> RequestError {
+        Evidence::new(Code::Timeout, message)
+            .after_waiting(waited)
+            .into()
+    }
+
     pub(crate) fn machine(message: impl Into<String>) -> RequestError {
+        Evidence::new(Code::LabError, message).into()
+    }
+
+    /// Converts the error of a workload, whose class follows its verdict.
+    pub(crate) fn of_workload(run: &Run, evidence: Evidence) -> RequestError {
         RequestError {
-            kind: ExceptionKind::Machine,
-            message: message.into(),
+            message: evidence.to_string(),
+            ..RequestError::new(run.verdict_of(&evidence) == Verdict::Failed, evidence)
         }
+    }
+
+    /// Converts the error of a start, which is never an invalid argument.
+    pub(crate) fn of_start(error: MachineError) -> RequestError {
+        Evidence::from(error).into()
+    }
+
+    /// Names the machine, unless the evidence has one.
+    pub(crate) fn on(mut self, machine: String) -> RequestError {
+        if let Some(evidence) = &mut self.evidence {
+            evidence.machine.get_or_insert(machine);
+        }
+        self
     }
 
     /// Returns whether the lab or a machine failed.
@@ -370,6 +405,7 @@ impl RequestError {
         RequestError {
             kind: ExceptionKind::Value,
             message: message.into(),
+            evidence: None,
         }
     }
 }
@@ -388,11 +424,7 @@ impl From<MachineError> for RequestError {
         if is_refused_fault(&error) {
             return RequestError::value(error.to_string());
         }
-        if error.is_assertion() {
-            RequestError::assertion(error.to_string())
-        } else {
-            RequestError::machine(error.to_string())
-        }
+        Evidence::from(error).into()
     }
 }
 
@@ -406,18 +438,16 @@ impl From<FaultError> for RequestError {
     }
 }
 
-impl From<Failure> for RequestError {
-    fn from(failure: Failure) -> RequestError {
-        match failure.conclusion().verdict() {
-            Verdict::Failed => RequestError::assertion(failure.message),
-            _ => RequestError::machine(failure.message),
-        }
+impl From<Evidence> for RequestError {
+    fn from(evidence: Evidence) -> RequestError {
+        let is_assertion = evidence.code.is_harm() && evidence.doubts.is_empty();
+        RequestError::new(is_assertion, evidence)
     }
 }
 
 impl From<WaitError> for RequestError {
     fn from(error: WaitError) -> RequestError {
-        RequestError::assertion(error.to_string())
+        Evidence::from(error).into()
     }
 }
 

@@ -12,7 +12,7 @@ pub trait Workload: Send + Sync {
 
     /// [`Workload::run`] as a script calls it. A violation may be returned as `{"violation":
     /// "safety" or another kind, "message": ...}`, from which the script gets an exception of that
-    /// class.
+    /// class. The optional key `evidence` becomes the script's error, unless it catches that.
     fn run_for_script<'a>(&'a self, run: &'a Run, arguments: Value) -> WorkloadFuture<'a> {
         self.run(run, arguments)
     }

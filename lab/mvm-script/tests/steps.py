@@ -16,7 +16,8 @@ class Engine:
 
     def tell(self, _area, what):
         if "subtest_ended" in what:
-            self.error = what["subtest_ended"]["error"]
+            error = what["subtest_ended"]["error"]
+            self.error = error and error["evidence"]["message"]
 
 
 engine = Engine()

@@ -5,19 +5,17 @@ use std::{
     time::Duration,
 };
 
-use mvm_lab_core::{
-    fault::FaultChoice,
-    scenario::{Outcome, Run},
-};
+use mvm_lab_core::{fault::FaultChoice, scenario::Run};
 use mvm_script::{Workload, WorkloadFuture};
 use mvm_text::{duration, listed, quoted};
 use mvm_topology::{Topology, WorkloadSection};
+use mvm_verdict::{Code, Evidence, Verdict};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    failure::unknown,
-    run::{self, RunResult},
+    record::ViolationKind,
+    run,
     spec::{Request, Spec},
 };
 
@@ -48,7 +46,7 @@ impl ScriptWorkload {
         }
     }
 
-    /// Returns whether a call has ended with a pass or a violation.
+    /// Returns whether a call has run the workload to its end, so that the run has its evidence.
     pub fn has_verdict(&self) -> bool {
         self.has_verdict.load(Ordering::Relaxed)
     }
@@ -83,26 +81,27 @@ impl ScriptWorkload {
         };
         Spec::new(&self.topology, request).map_err(|error| error.to_string())
     }
-
-    async fn run_to_end(&self, on: &Run, arguments: Json) -> Outcome<RunResult> {
-        let result = run::run_to_end(on, &self.spec(arguments).map_err(unknown)?).await?;
-        self.has_verdict.store(true, Ordering::Relaxed);
-        Ok(result)
-    }
 }
 
 impl Workload for ScriptWorkload {
     fn run<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
-        Box::pin(async move { self.run_to_end(on, arguments).await?.into_result() })
+        Box::pin(async move {
+            let spec = self.spec(arguments);
+            let spec = spec.map_err(|why| Evidence::new(Code::TestError, why))?;
+            let outcome = run::run(on, &spec).await;
+            self.has_verdict.store(true, Ordering::Relaxed);
+            outcome
+        })
     }
 
     fn run_for_script<'a>(&'a self, on: &'a Run, arguments: Json) -> WorkloadFuture<'a> {
         Box::pin(async move {
-            Ok(match self.run_to_end(on, arguments).await? {
-                RunResult::Passed(counted) => counted,
-                RunResult::Violation(kind, message) => {
-                    json!({ "violation": kind, "message": message })
+            let outcome = self.run(on, arguments).await;
+            outcome.or_else(|error| match ViolationKind::of(&error) {
+                Some(kind) if on.verdict_of(&error) == Verdict::Failed => {
+                    Ok(json!({ "violation": kind, "message": error.message, "evidence": error }))
                 }
+                _ => Err(error),
             })
         })
     }

@@ -112,7 +112,7 @@ pub(crate) async fn run(scenario: &Scenario, start: StartBy) -> Vec<TimedEvent> 
         ..RunOptions::new(runs, ["cargo", "xtask", "bench", "scripts"])
     };
     let report = runner::run(scenario, options).await.unwrap();
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
     let mut events = events.lock().unwrap();
     std::mem::take(&mut *events)
 }

@@ -1,8 +1,8 @@
 """The connection to the engine: one JSON object per line, over an inherited socket.
 
 A request is {"id": N, "ask": {AREA: {VERB: ARGUMENTS}}}, its response {"id": N, "value": ...} or
-{"id": N, "error": {"kind", "message"}}. Several threads may send requests at once. After Ctrl-C,
-{"cancel": N} cancels a pending request.
+{"id": N, "error": {"kind", "message", "evidence"}}. Several threads may send requests at once.
+After Ctrl-C, {"cancel": N} cancels a pending request.
 """
 
 import json
@@ -13,6 +13,7 @@ from concurrent.futures import Future, wait
 from contextlib import suppress
 from typing import Any, Callable, Dict, Optional
 
+from mvm_ci_driver import evidence
 from mvm_ci_driver.errors import MachineError, RequestedAssertionFailed
 
 # The interval at which a wait checks whether a polling condition is due.
@@ -120,7 +121,8 @@ class Engine:
         if error is None:
             future.set_result(message.get("value"))
         else:
-            future.set_exception(KINDS[error["kind"]](error["message"]))
+            exception = KINDS[error["kind"]](error["message"])
+            future.set_exception(evidence.attach(exception, error.get("evidence")))
 
     def _forked(self) -> None:
         """Disables the connection in a forked child, because responses go to the parent."""

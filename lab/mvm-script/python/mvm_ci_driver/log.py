@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from enum import IntEnum
 from typing import Any, Dict, Iterator, Optional
 
+from mvm_ci_driver import evidence
 from mvm_ci_driver.engine import Engine
 
 
@@ -74,13 +75,12 @@ class Logger:
         try:
             yield
         except BaseException as error:
-            # A script that exits with 0 has passed.
             is_exit = isinstance(error, SystemExit) and error.code in (None, 0)
-            self._ended(name, None if is_exit else describe(error))
+            self._ended(name, None if is_exit else evidence.report(error, describe(error)))
             raise
         self._ended(name, None)
 
-    def _ended(self, name: str, error: Optional[str]) -> None:
+    def _ended(self, name: str, error: Optional[Dict[str, Any]]) -> None:
         self._engine.tell("test", {"subtest_ended": {"name": name, "error": error}})
 
     def _say(self, level: str, message: str, machine: Optional[str] = None) -> None:

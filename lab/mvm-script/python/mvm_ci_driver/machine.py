@@ -8,6 +8,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any, Callable, ContextManager, Dict, List, Optional, Tuple, Union
 
+from mvm_ci_driver import evidence
 from mvm_ci_driver.duration import DEFAULT, Duration, left, seconds
 from mvm_ci_driver.engine import Engine
 from mvm_ci_driver.errors import RequestedAssertionFailed, not_there
@@ -228,7 +229,11 @@ class Machine:
             output = self._ask("execute", command=command, timeout=seconds(timeout), told_as=what)
             status = int(output["status"])
             if not holds(status):
-                raise RequestedAssertionFailed(failed_command(self.name, what, command, output))
+                message = failed_command(self.name, what, command, output)
+                if output["timed_out"]:
+                    raise evidence.timed_out(message, seconds(timeout), self.name)
+                seen = {"code": "assertion", "machine": self.name, "doubts": output.get("doubts", [])}
+                raise evidence.attach(RequestedAssertionFailed(message), seen)
             written += output["stdout"]
         return written
 
@@ -384,7 +389,8 @@ class Machine:
             if rest is not None:
                 rest -= told["waited"]
                 if rest <= 0:
-                    raise RequestedAssertionFailed(f"{regex!r} did not appear on the console of {self.name}")
+                    message = f"{regex!r} did not appear on the console of {self.name}"
+                    raise evidence.timed_out(message, left(timeout), self.name)
 
     def _see_console(self, whole: str, begun: str, count: int) -> None:
         """Consumes `count` console lines, of which the last may be the partial line."""
@@ -462,7 +468,8 @@ class Machine:
             if event is not None and event_filter(event):
                 return event
             if allowed is not None and time.monotonic() - began >= allowed:
-                raise RequestedAssertionFailed(f"QEMU sent no such event for {self.name} within {allowed} seconds")
+                message = f"QEMU sent no such event for {self.name} within {allowed} seconds"
+                raise evidence.timed_out(message, allowed, self.name)
 
     def forward_port(self, host_port: int = 8080, guest_port: int = 80) -> None:
         """Forwards a loopback port of the host to a port of the machine. Network faults do not affect it."""

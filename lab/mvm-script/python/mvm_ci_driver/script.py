@@ -6,10 +6,11 @@ import threading
 import traceback
 from contextlib import suppress
 from pathlib import Path
-from types import CodeType
-from typing import Any, Dict, List, Optional, Set, Tuple
+from typing import Any, Dict, List, Optional, Set
 
-from mvm_ci_driver.errors import MachineError, PollingConditionError
+from mvm_ci_driver import evidence
+from mvm_ci_driver.defined_tests import GLOBAL, DefinedTests
+from mvm_ci_driver.errors import MachineError
 from mvm_ci_driver.log import Logger
 from mvm_ci_driver.world import variable
 
@@ -20,21 +21,16 @@ CAUSE = "The above exception was the direct cause of the following exception:"
 CONTEXT = "During handling of the above exception, another exception occurred:"
 
 
-def compiled(path: str) -> CodeType:
-    source = Path(path).read_bytes()
-    return compile(source, path, "exec", dont_inherit=True)
-
-
 def syntax_problem(path: str) -> Optional[str]:
     """Returns the script's syntax error, with its line."""
     try:
-        compiled(path)
+        compile(Path(path).read_bytes(), path, "exec", dont_inherit=True)
     except (SyntaxError, ValueError) as error:
         return "".join(traceback.format_exception_only(type(error), error)).rstrip()
     return None
 
 
-def execute(path: Optional[str], names: Dict[str, Any]) -> None:
+def execute(path: Optional[str], names: Dict[str, Any], tests: Optional[DefinedTests] = None) -> None:
     """Runs a script with these names as its globals."""
     if path is None:
         raise ValueError("there is no script beside this topology")
@@ -43,27 +39,34 @@ def execute(path: Optional[str], names: Dict[str, Any]) -> None:
     if folder not in sys.path:
         sys.path.insert(0, folder)
     names["__file__"] = path
-    exec(compiled(path), names)
+    source = Path(path).read_bytes()
+    exec(tests.compile(source, path) if tests else compile(source, path, "exec", dont_inherit=True), names)
 
 
-def run(path: Optional[str], names: Dict[str, Any]) -> Tuple[str, Optional[str]]:
-    """Runs a script; returns passed, failed, trouble or interrupted, and why."""
+def run(path: Optional[str], names: Dict[str, Any]) -> Dict[str, Any]:
+    """Runs a script. Returns the exception that ended it, or else the tests that it left out."""
+    tests = names[GLOBAL] = DefinedTests()
     try:
-        execute(path, names)
-    except SystemExit as error:
-        if error.code in (None, 0):
-            return "passed", None
-        return "failed", told(error)
-    except KeyboardInterrupt:
-        return "interrupted", None
-    except MachineError as error:
-        return "trouble" if is_trouble(error) else "failed", told(error)
-    except NameError as error:
-        machines = ", ".join(variable(machine.name) for machine in names["machines"])
-        return "failed", f"{told(error)}\n  the machines are {machines}"
+        execute(path, names, tests)
     except BaseException as error:
-        return "failed", told(error)
-    return "passed", None
+        if not (isinstance(error, SystemExit) and error.code in (None, 0)):
+            return {"exception": evidence.report(error, explained(error, names), place_of(error))}
+    return {"tests_not_run": tests.not_run()}
+
+
+def explained(error: BaseException, names: Dict[str, Any]) -> str:
+    if isinstance(error, KeyboardInterrupt):
+        return "the script was interrupted"
+    if isinstance(error, NameError):
+        machines = ", ".join(variable(machine.name) for machine in names["machines"])
+        return f"{told(error)}\n  the machines are {machines}"
+    return told(error)
+
+
+def place_of(error: BaseException) -> str:
+    """Returns the type and lines of an exception, which are the same whenever that check fails."""
+    lines = (f"{Path(frame.filename).name}:{frame.lineno}" for frame in reversed(frames_of(error)))
+    return f"{type(error).__name__} at {', '.join(dict.fromkeys(lines))}"
 
 
 def tell_of_threads(log: Logger) -> None:
@@ -79,12 +82,6 @@ def tell_of_threads(log: Logger) -> None:
                 log.warning(f"{name} ended with an error, and the script continues:\n{told(thread.exc_value)}")
 
     threading.excepthook = ended
-
-
-def is_trouble(error: MachineError) -> bool:
-    """Returns whether the lab failed. A polling condition counts only if it could not be checked.
-    """
-    return not isinstance(error, PollingConditionError) or isinstance(error.__cause__, MachineError)
 
 
 def told(error: BaseException) -> str:

@@ -23,6 +23,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from mvm_ci_driver import evidence
 from mvm_ci_driver.engine import LOOK_SECONDS, Engine
 from mvm_ci_driver.errors import MachineError
 
@@ -137,6 +138,7 @@ def begin(descriptor: int, seed: int) -> Engine:
         setattr(time, f"{name}_ns", lambda start=start: start + engine.now())
         setattr(time, name, lambda start=start: (start + engine.now()) / NANOSECONDS)
     time.sleep = engine.sleep
+    evidence.clock = lambda: engine._now / NANOSECONDS
     threading.Thread.start = refusal("threads")  # type: ignore[method-assign]
     threading.Condition.wait = refusal("waits for threads")  # type: ignore[method-assign]
     asyncio.BaseEventLoop.run_forever = refusal("asyncio")  # type: ignore[method-assign]

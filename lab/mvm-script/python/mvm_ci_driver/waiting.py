@@ -6,7 +6,7 @@ import time
 from datetime import timedelta
 from typing import Any, Callable, List, Optional, Union
 
-from mvm_ci_driver import preparation
+from mvm_ci_driver import evidence, preparation
 from mvm_ci_driver.duration import DEFAULT, Duration, left, seconds
 from mvm_ci_driver.errors import PollingConditionError, RequestedAssertionFailed
 
@@ -28,11 +28,18 @@ def retry(
             return
         rest = allowed - (time.monotonic() - began)
         time.sleep(max(0.0, min(INTERVAL_SECONDS, rest)))
-    result = fn(True)
+    try:
+        result = fn(True)
+    except Exception as error:
+        # The last call may explain the timeout by a failed check. Subclasses are violations.
+        if type(error) in (RequestedAssertionFailed, AssertionError, Exception):
+            evidence.attach(error, evidence.of_timeout(time.monotonic() - began))
+        raise
     if not result:
         elapsed = time.monotonic() - began
-        raise RequestedAssertionFailed(
-            f"action timed out after {elapsed:.2f} seconds (timeout={allowed}): {shown(fn)} last returned {result!r}"
+        raise evidence.timed_out(
+            f"action timed out after {elapsed:.2f} seconds (timeout={allowed}): {shown(fn)} last returned {result!r}",
+            elapsed,
         )
 
 

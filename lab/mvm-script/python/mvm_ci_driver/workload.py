@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from mvm_ci_driver import preparation
+from mvm_ci_driver import evidence, preparation
 from mvm_ci_driver.duration import Duration, seconds
 from mvm_ci_driver.engine import Engine
 from mvm_ci_driver.errors import LivenessViolation, SafetyViolation, ServiceFailure
@@ -41,5 +41,6 @@ class Workload:
         preparation.end()
         told: dict[str, Any] = self._engine.wait("workload", given)
         if "violation" in told:
-            raise VIOLATIONS[told["violation"]](told["message"])
+            violation = VIOLATIONS[told["violation"]](told["message"])
+            raise evidence.attach(violation, told.get("evidence"))
         return told

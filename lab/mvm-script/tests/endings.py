@@ -1,0 +1,69 @@
+"""Runs scripts without an engine, and checks what the driver reports at their end."""
+
+from __future__ import annotations
+
+import tempfile
+
+from mvm_ci_driver import errors, evidence, script
+from mvm_ci_driver.waiting import retry
+
+CRASH = {"code": "crash", "machine": "a", "subject": "db", "at_ms": 7}
+
+
+def violate():
+    raise evidence.attach(errors.ServiceFailure("db crashed"), CRASH)
+
+
+def run(text: str):
+    with tempfile.NamedTemporaryFile("w", suffix=".py") as file:
+        file.write(f"import asyncio, os, sys, threading, unittest\n{text}\n")
+        file.flush()
+        names = {**vars(errors), "__name__": "__main__", "retry": retry, "violate": violate}
+        return script.run(file.name, names)
+
+
+TEST = "def test_a(): 'text'\n"
+METHOD = "\n def test_a(self): pass\n"
+for text, expected in [
+    (TEST, ["test_a"]),
+    (TEST + "test_a(); assert test_a.__doc__ == 'text'", []),
+    (TEST + TEST + "test_a()", ["test_a"]),
+    (TEST + "sys.exit(0); test_a()", ["test_a"]),
+    ("sys.exit(0)\n" + TEST + "test_a()", ["test_a"]),
+    (TEST + "t = threading.Thread(target=globals()['test_a']); t.start(); t.join()", []),
+    (TEST + "if not os.fork(): test_a(); os._exit(0)\nos.wait()", []),
+    ("async " + TEST + "test_a().close()", ["test_a"]),
+    ("async " + TEST + "asyncio.run(test_a())", []),
+    ("def test_a(): yield\ntest_a()", ["test_a"]),
+    ("def test_a(): yield\nlist(test_a())", []),
+    ("@(lambda f: lambda: None)\n" + TEST + "test_a()", ["test_a"]),
+    ("@(lambda f: f())\n" + TEST, []),
+    ("if False:\n " + TEST, []),
+    ("def main():\n " + TEST + "main()", ["test_a"]),
+    ("from os import getpid as test_a\ndef tester(): pass", []),
+    ("class Client:" + METHOD + "class TestBed: pass", []),
+    ("class TestA:" + METHOD + "TestA()", ["TestA.test_a"]),
+    ("class A(unittest.TestCase):" + METHOD + "unittest.main(argv=['a'], exit=False)", ["A.test_a"]),
+    ("class A(unittest.TestCase):" + METHOD + "A('test_a').debug()", []),
+    ("B = unittest.TestCase\nclass Mixin:" + METHOD + "class A(Mixin, B): pass", ["Mixin.test_a"]),
+    ("try: violate()\nexcept ServiceFailure: pass", []),
+]:
+    assert run(text) == {"tests_not_run": expected}, (text, run(text))
+
+CATCH = "try: violate()\nexcept ServiceFailure as error: "
+for text, expected in [
+    ("violate()", CRASH),
+    (CATCH + "raise OSError() from error", CRASH),
+    (CATCH + "assert False", {"code": "assertion"}),
+    (CATCH + "raise MachineError() from error", {"code": "test-error"}),
+    ("raise PollingConditionError()", {"code": "assertion"}),
+    ("raise PollingConditionError() from MachineError()", {"code": "test-error"}),
+    ("raise KeyboardInterrupt", {"code": "interrupted"}),
+    ("retry(lambda last: False, timeout=0.01)", {"code": "timeout"}),
+    ("def f(last): assert not last\nretry(f, timeout=0.01)", {"code": "timeout"}),
+    ("def f(last): assert last\nretry(f)", {"code": "assertion"}),
+]:
+    found = run(text)["exception"]["evidence"]
+    assert (".py:" in found.get("subject", "")) == (found["code"] in ("assertion", "timeout")), found
+    assert expected.items() <= found.items(), (text, found)
+    assert (found["code"] == "timeout") == (found.get("waited_ms", 0) >= 10), (text, found)
