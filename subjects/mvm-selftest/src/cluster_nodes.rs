@@ -14,13 +14,12 @@ use mvm_lab_core::{
 };
 use mvm_text::listed;
 use mvm_topology::{MachineConfig, ServiceSpec, Topology};
-use mvm_verdict::Verdict;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::{
     api::{self, NodeResponse, SubmitOutcome},
-    deadline::{in_time, timed},
+    deadline::{Timing, in_time, timed},
     ledger::Ledger,
     services::SERVICE,
 };
@@ -57,16 +56,17 @@ impl std::fmt::Display for ClusterView {
 }
 
 impl ClusterView {
-    /// Checks that `after` has the same leader and term. Otherwise the verdict is unknown, because
-    /// a stalled host can also cause an election.
-    pub(super) fn check_same_leader(&self, after: &ClusterView, what: &str) -> Outcome {
+    /// Checks that `after` has the same leader and term. An election means a late heartbeat.
+    pub(super) fn check_same_leader(
+        &self,
+        after: &ClusterView,
+        what: &str,
+        timing: &Timing,
+    ) -> Outcome {
         if (self.term, &self.leader) == (after.term, &after.leader) {
             Ok(())
         } else {
-            Err(Failure::of_released(
-                Verdict::Unknown,
-                format!("before {what}: {self}; after it: {after}"),
-            ))
+            Err(timing.missed(format!("before {what}: {self}; after it: {after}")))
         }
     }
 }
@@ -129,6 +129,8 @@ pub(super) fn topology(program: &Path, names: &[&str]) -> Topology {
         ..MachineConfig::new(*name)
     });
     let mut topology = Topology::new(machines.collect());
+    topology.verdict = serde_json::from_value(json!({ "deny": { "crash": true } }))
+        .expect("a topology can deny crashes");
     topology
         .image
         .renamed_programs
@@ -491,5 +493,17 @@ impl<'a> Cluster<'a> {
             .map(url)
             .collect::<Option<Vec<_>>>()
             .ok_or_else(|| format!("a job without a url in {}", answer.body))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crash_of_a_node_is_denied() {
+        let crash = Failure::new(mvm_verdict::Code::Crash, "").within(mvm_verdict::Context::Script);
+        let policy = topology(PROGRAM.as_ref(), &["node1"]).policy();
+        assert_eq!(policy.level(&crash), mvm_verdict::Level::Deny);
     }
 }

@@ -1,14 +1,14 @@
 //! `latency`: writes under intercity latency, then under intercontinental latency with jitter.
 //!
-//! A host that stalls for longer than the election timeout can cause an election. If a machine was
-//! unresponsive, an election therefore gives the verdict unknown.
+//! A host that stalls for longer than the election timeout can cause an election. A machine that
+//! was unresponsive is therefore reported as a doubt.
 
 use std::{path::Path, time::Duration};
 
 use mvm_lab_core::network::{Delay, Jitter, Latency};
 use mvm_lab_core::scenario::{Failure, Outcome, Run, Scenario, ScenarioFuture};
 use mvm_text::{counted, duration::show};
-use mvm_verdict::Verdict;
+use mvm_verdict::{Code, Evidence};
 
 use super::{
     cluster_nodes::{AGREE_TIMEOUT, Cluster, three_nodes},
@@ -40,23 +40,20 @@ async fn steps(run: &Run) -> Outcome {
     let before = cluster
         .wait_for_leader(&cluster.names(), AGREE_TIMEOUT)
         .await?;
-    run.step("50 ms each way: writes are accepted, there is no election", async {
-        network.all().delay(INTERCITY_DELAY)?;
-        let (after, writes) = writes::continue_during(cluster, "cities", term_after_phase(cluster)).await?;
-        run.note(writes.to_string());
-        let elections = after.saturating_sub(before.term);
-        if elections > 0 {
-            let verdict = if writes.longest_silence > SILENCE_MAX {
-Verdict::Unknown
-} else {
-Verdict::Failed
-};
-            return Err(Failure::of_released(verdict,  format!(
-                    "{elections} elections at {} each way; the longest silence of a machine was {}", show(INTERCITY_DELAY), show(writes.longest_silence)
-                )));
-        }
-        cluster.check_job_lists(&cluster.names()).await
-    })
+    run.step(
+        "50 ms each way: writes are accepted, there is no election",
+        async {
+            network.all().delay(INTERCITY_DELAY)?;
+            let (after, writes) =
+                writes::continue_during(cluster, "cities", term_after_phase(cluster)).await?;
+            run.note(writes.to_string());
+            let elections = after.saturating_sub(before.term);
+            if elections > 0 {
+                return Err(late_heartbeats(elections, writes.longest_silence));
+            }
+            cluster.check_job_lists(&cluster.names()).await
+        },
+    )
     .await?;
     run.step(
         "400 ms each way with jitter: writes are accepted or refused, never misreported",
@@ -85,6 +82,17 @@ Verdict::Failed
         cluster.check_job_lists(&cluster.names()).await
     })
     .await
+}
+
+fn late_heartbeats(elections: u64, silence: Duration) -> Failure {
+    let message = format!(
+        "{elections} elections at {} each way",
+        show(INTERCITY_DELAY)
+    );
+    let stall = format!("the longest silence of a machine was {}", show(silence));
+    Evidence::new(Code::Timeout, message)
+        .after_waiting(FAULT_DURATION)
+        .with_doubts((silence > SILENCE_MAX).then(|| Evidence::new(Code::HostStarved, stall)))
 }
 
 /// Sleeps for one phase, then returns the highest term among the nodes.

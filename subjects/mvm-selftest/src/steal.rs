@@ -16,13 +16,12 @@ use mvm_lab_core::{
 };
 use mvm_queue_check::{Action, Ask, Class, Consistency, Ends, JobSeen, Plan, Rules, Told};
 use mvm_text::listed;
-use mvm_verdict::Verdict;
 use serde_json::{Value, json};
 
 use super::{
     clock,
     cluster_nodes::{AGREE_TIMEOUT, Cluster, FORM_TIMEOUT, LEASE, SLOTS, three_with_workers},
-    deadline::{Timing, in_time, timed},
+    deadline::{Timing, in_time, timed, timed_closely},
     recorder::ClusterRecorder,
     services::SERVICE,
 };
@@ -211,28 +210,33 @@ async fn crash_during_jobs(recorder: &ClusterRecorder<'_>, victim: &str, role: R
     cluster.drain(&[survivor], false).await?;
     recorder.record_fault(format!("{victim} crashes"));
     let began = Instant::now();
-    cluster.machine(victim).crash().await;
-    let election = match role {
-        Role::Follower => Duration::ZERO,
-        // The new leader restarts all leases, so the election adds to the limit.
-        Role::Leader => {
-            cluster
-                .wait_for_leader(&cluster.others(victim), AGREE_TIMEOUT)
-                .await?;
-            began.elapsed()
-        }
+    let takeover = async {
+        cluster.machine(victim).crash().await;
+        let election = match role {
+            Role::Follower => Duration::ZERO,
+            // The new leader restarts all leases, so the election adds to the limit.
+            Role::Leader => {
+                cluster
+                    .wait_for_leader(&cluster.others(victim), AGREE_TIMEOUT)
+                    .await?;
+                began.elapsed()
+            }
+        };
+        let taken_over = format!("the jobs of {victim} are on {survivor}");
+        cluster
+            .until(&taken_over, TAKEOVER_TIMEOUT, || {
+                all_on(
+                    recorder,
+                    &name,
+                    survivor,
+                    &["claimed", "in_progress", "completed"],
+                )
+            })
+            .await?;
+        Outcome::Ok(election)
     };
-    let taken_over = format!("the jobs of {victim} are on {survivor}");
-    cluster
-        .until(&taken_over, TAKEOVER_TIMEOUT, || {
-            all_on(
-                recorder,
-                &name,
-                survivor,
-                &["claimed", "in_progress", "completed"],
-            )
-        })
-        .await?;
+    let (election, timing) = timed_closely(cluster.lab, takeover).await;
+    let election = election?;
     let (took, limit) = (began.elapsed(), election + LEASE + TAKEOVER_MARGIN);
     recorder.run.note(format!(
         "{victim} crashed, {}; its jobs ran on {survivor} {:.1} s later; the limit is {:.1} s, including an election of {:.1} s",
@@ -242,16 +246,12 @@ async fn crash_during_jobs(recorder: &ClusterRecorder<'_>, victim: &str, role: R
         election.as_secs_f64()
     ));
     if took > limit {
-        // A stalled host could also explain the delay.
-        return Err(Failure::of_released(
-            Verdict::Unknown,
-            format!(
-                "the jobs of {victim}, {}, ran elsewhere after {:.1} s; the limit is {:.1} s",
-                role.description(),
-                took.as_secs_f64(),
-                limit.as_secs_f64()
-            ),
-        ));
+        return Err(timing.missed(format!(
+            "the jobs of {victim}, {}, ran elsewhere after {:.1} s; the limit is {:.1} s",
+            role.description(),
+            took.as_secs_f64(),
+            limit.as_secs_f64()
+        )));
     }
     cluster.machine(victim).start().await?;
     cluster
