@@ -29,7 +29,7 @@ impl Node {
     /// If it exits otherwise or is not healthy in time, with its last output; if the machine runs no container, or is off.
     #[boxed]
     pub async fn wait_until_healthy(&self) -> Result<(), NodeError> {
-        self.inner.wait_until_healthy().await
+        Ok(self.inner.wait_until_healthy().await?)
     }
 
     /// Tells whether the machine is on. One that ended by itself is off from the moment this is asked.

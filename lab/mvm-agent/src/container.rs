@@ -22,6 +22,26 @@ use serde::{Deserialize, Serialize};
 
 pub use self::volume_link::{VolumeLink, invalidation};
 
+/// Reports an exit that the restart policy hides. It travels as JSON in the service's output,
+/// which keeps it in order with the entrypoint's last lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestartRecord {
+    /// The entrypoint's exit code.
+    pub restart_after_exit_code: u8,
+}
+
+impl RestartRecord {
+    /// Splits a line into the entrypoint's output, which may have lacked a line end, and a record.
+    pub fn split_off(line: &str) -> (&str, Option<RestartRecord>) {
+        let parts = line.rsplit_once(OWN_LINE_PREFIX);
+        parts
+            .and_then(|(output, json)| Some((output, Some(serde_json::from_str(json).ok()?))))
+            .unwrap_or((line, None))
+    }
+}
+
+/// Begins the agent's own lines in a container's output.
+pub const OWN_LINE_PREFIX: &str = "mvm-ci: ";
 /// The initramfs, as seen from the image's root.
 pub const OURS: &str = "/.mvm";
 /// The agent's program.

@@ -23,17 +23,23 @@ pub enum Activity<'a> {
     ServiceStarting(&'a str),
     /// A service, and a line of its output.
     ServiceLine(&'a str, &'a str),
-    /// A service has exited, and all of its output was published.
+    /// A service or its entrypoint has exited, and all of its output was published.
     ServiceExited(&'a str, ExitStatus),
-    /// The lab is about to kill or restart the processes with this selector.
+    /// The lab is about to kill the processes with this selector.
     Killing(&'a str),
+    /// The lab is about to ask this service or unit to stop.
+    Stopping(&'a str),
+    /// The lab is about to shut it down.
+    ShuttingDown,
+    /// A fault takes this much of its memory from now on, in MiB.
+    MemoryTaken(u32),
     /// The lab is about to damage its data.
     Damaging,
     /// The lab is about to fill one of its disks.
     FillingDisk,
     /// No fault fills its disks any more.
     DisksFreed,
-    /// The lab is about to cut its power, or to shut it down for another version.
+    /// The lab is about to cut its power.
     LosingPower,
     /// The guest has powered off or rebooted by itself.
     PoweredOff,
@@ -85,7 +91,7 @@ impl ActivityFeed {
         let mut state = self.0.lock();
         let activity = match fault {
             Fault::Kill { process, .. } => Activity::Killing(process),
-            Fault::RestartService { service, .. } => Activity::Killing(service),
+            Fault::RestartService { service, .. } => Activity::Stopping(service),
             Fault::PowerLoss { .. } => Activity::LosingPower,
             Fault::DiskFull { machine, .. } => {
                 state.filled.insert(id, machine.clone());

@@ -11,11 +11,11 @@ use std::{
 use futures_util::future::{join_all, try_join_all};
 use mvm_text::{listed, quoted};
 use mvm_topology::Topology;
-use mvm_verdict::Verdict;
+use mvm_verdict::{Code, Evidence, Verdict};
 
 use crate::{
     event::Event,
-    machine::{DependencyWait, Machine, MachineError, Readiness},
+    machine::{ContainerError, DependencyWait, Machine, Readiness},
     scenario::{Failure, Outcome, Run, Scenario, Steps},
 };
 
@@ -52,21 +52,23 @@ async fn has_templates(run: &Run) -> bool {
 }
 
 async fn steps(run: &Run, commands: Option<Arc<Steps>>) -> Outcome {
+    run.observer().begin_containers();
     try_join_all(run.lab.routers().map(|router| router.start())).await?;
-    let started = unless_short_of_memory(run, async {
+    let started = async {
         start_all(run).await?;
         if has_templates(run).await {
             match commands {
                 Some(commands) => return Ok(ControlFlow::Break(commands)),
                 None => {
-                    run.remark("the test commands did not run; they need the workload \"commands\"")
+                    let text = "the test commands did not run; they need the workload \"commands\"";
+                    run.report(Evidence::new(Code::PartialCoverage, text).about("commands"));
                 }
             }
         }
         wait_for_all(run, &ReadinessByMachine::new())
             .await
             .map(ControlFlow::Continue)
-    });
+    };
     let first = match run.step("start the services", started).await? {
         ControlFlow::Break(commands) => return commands(run).await,
         ControlFlow::Continue(first) => first,
@@ -80,22 +82,15 @@ async fn steps(run: &Run, commands: Option<Arc<Steps>>) -> Outcome {
     run.step("start the services again", restart_all(run, &first))
         .await?;
     if run.properties().snapshot().setup_complete {
-        run.remark(
-            "a program reported setup_complete, but only a power loss was tested; --time or --for runs it under faults",
-        );
+        let text = "a program reported setup_complete, but only a power loss was tested; --time \
+                    or --for runs it under faults";
+        run.report(Evidence::new(Code::PartialCoverage, text).about("faults"));
     }
     remark_shared_data(run, &first);
-    for symptom in try_join_all(run.machines().map(|machine| machine.symptoms()))
-        .await?
-        .concat()
-    {
-        run.remark(symptom);
-    }
-    if run.machines().any(|machine| machine.had_mapping_conflict()) {
-        return Err(Failure::of_released(
-            Verdict::Unknown,
-            "the services became ready, but a shared volume may have lost their writes".to_owned(),
-        ));
+    for machine in Vec::from_iter(run.machines()) {
+        for symptom in machine.symptoms().await? {
+            run.report(Evidence::new(Code::Symptom, symptom).on(machine.name()));
+        }
     }
     Ok(())
 }
@@ -105,7 +100,7 @@ async fn restart_all(run: &Run, first: &ReadinessByMachine) -> Outcome {
         start_all(run).await?;
         wait_for_all(run, first).await
     };
-    let Err(mut failure) = unless_short_of_memory(run, restarted).await else {
+    let Err(mut failure) = restarted.await else {
         return Ok(());
     };
     for machine in Vec::from_iter(run.machines()) {
@@ -116,19 +111,21 @@ async fn restart_all(run: &Run, first: &ReadinessByMachine) -> Outcome {
                     !own.config.runs_once && !own.config.shared_mounts.is_empty()
                 })
         });
-        if failure.conclusion().verdict() == Verdict::Failed
+        if failure.code.is_harm()
             && !writers.is_empty()
             && let Ok(Some(target)) =
                 mvm_clock::timeout(AGENT_TIMEOUT, machine.diverged_copy()).await
         {
-            failure.code = mvm_verdict::Code::TestError;
-            failure.message += &format!(
-                "\n  a possible cause: {0} ran again without seeing the changes of {1} to its copy \
+            let text = format!(
+                "{0} ran again without seeing the changes of {1} to its copy \
                  of {2}; to rule that out, give {0} x-mvm-ci: {{once: true}}",
                 listed(&writers),
                 machine.name(),
                 quoted(target)
             );
+            failure
+                .doubts
+                .push(Evidence::new(Code::VolumeLimit, text).on(machine.name()));
         }
     }
     Err(failure)
@@ -142,34 +139,10 @@ fn remark_shared_data(run: &Run, reached: &ReadinessByMachine) {
         Vec::from_iter(servers.filter_map(|machine| machine.shared_data().map(|_| machine.name())));
     if !names.is_empty() {
         let names = listed(names);
-        run.remark(format!(
-            "the power loss is not covered for {names}, whose data is on a shared volume"
-        ));
+        let text =
+            format!("the power loss is not covered for {names}, whose data is on a shared volume");
+        run.report(Evidence::new(Code::PartialCoverage, text).about("power"));
     }
-}
-
-/// A failure is unknown if any machine lacked memory: a client often fails before its server does,
-/// and need not declare that it depends on it.
-async fn unless_short_of_memory<T>(
-    run: &Run,
-    start: impl Future<Output = Outcome<T>>,
-) -> Outcome<T> {
-    let mut failure = match start.await {
-        Err(failure) if failure.conclusion().verdict() == Verdict::Failed => failure,
-        outcome => return outcome,
-    };
-    for machine in Vec::from_iter(run.machines()) {
-        let denied = mvm_clock::timeout(AGENT_TIMEOUT, machine.has_denied_memory()).await;
-        if matches!(denied, Ok(Ok(true))) {
-            failure.code = mvm_verdict::Code::TestError;
-            failure.message += &format!(
-                "\n  a possible cause: {} {}",
-                machine.name(),
-                machine.describe_lack_of_memory()
-            );
-        }
-    }
-    Err(failure)
 }
 
 async fn start_all(run: &Run) -> Outcome {
@@ -209,13 +182,14 @@ async fn wait_for_all(run: &Run, earlier: &ReadinessByMachine) -> Outcome<Readin
             || readiness == Readiness::Running && config.may_complete();
         has_subject |= !machine.has_completed(may_complete).await? || config.is_one_shot;
     }
-    if has_subject {
-        Ok(reached)
-    } else {
-        Err(Failure::of_released(Verdict::Unknown,  "every service has exited with 0, so no server was tested; a server must stay in the foreground, and a service that is \
-                      meant to exit needs x-mvm-ci: {one_shot: true}"
-                .to_owned()))
+    if !has_subject {
+        let text = "every service has exited with 0, so no server was tested; a server must stay \
+                    in the foreground, and a service that is meant to exit needs x-mvm-ci: \
+                    {one_shot: true}";
+        run.report(Evidence::new(Code::NothingTested, text));
+        run.raise()?;
     }
+    Ok(reached)
 }
 
 async fn wait(
@@ -255,10 +229,10 @@ fn with_hints(
     run: &Run,
     machine: &Machine,
     earlier: Option<Readiness>,
-    error: MachineError,
+    error: ContainerError,
 ) -> Failure {
     let mut failure = Failure::from(error);
-    if earlier.is_none() || failure.conclusion().verdict() != Verdict::Failed {
+    if earlier.is_none() || run.verdict_of(&failure) != Verdict::Failed {
         return failure;
     }
     let (name, had_completed) = (machine.name(), earlier == Some(Readiness::Completed));

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
 use mvm_text::{listed, quoted};
+use mvm_verdict::Code;
 
 use crate::{
     failure::Failure,
@@ -69,7 +70,8 @@ impl From<FaultError> for Failure {
     fn from(error: FaultError) -> Failure {
         match error {
             FaultError::Node(error) => error.into(),
-            error => Failure::trouble(&error),
+            FaultError::Network(error) => error.into(),
+            error => Failure::new(Code::TestError, error.to_string()),
         }
     }
 }

@@ -158,7 +158,7 @@ mod tests {
             let run = run_steps("t", &topology, None, options, None, async |_| Ok(()));
             let report = run.await.unwrap();
             assert_eq!(report.verdict(), Verdict::Unfit);
-            assert!(report.message.unwrap().contains(expected));
+            assert!(report.conclusion.message().unwrap().contains(expected));
             assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
         }
     }

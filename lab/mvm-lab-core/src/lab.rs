@@ -34,6 +34,7 @@ use crate::{
     host_memory::{self, HostMemory, MemoryError, MemoryRequest, PeakMemoryUsage},
     machine::{self, Common, Machine, MachineError},
     network::{Capture, ConnectError, Network, NetworkError},
+    observe::LoadHistory,
     run_folder::RunFolder,
     scratch,
     seed::Seed,
@@ -81,6 +82,7 @@ pub struct Lab {
     pub(crate) topology: Topology,
     pub(crate) machines: BTreeMap<String, Arc<Machine>>,
     pub(crate) common: Arc<Common>,
+    load: LoadHistory,
     measured: Mutex<PeakMemoryUsage>,
     /// The checkpoints of this lab and of the lab it was forked from, by name.
     pub(crate) checkpoints: Mutex<BTreeMap<String, Arc<Checkpoint>>>,
@@ -181,6 +183,7 @@ impl Lab {
         }
         Ok(Lab {
             topology: topology.clone(),
+            load: LoadHistory::new(machines.values()),
             machines,
             common,
             measured: Mutex::new(measured),
@@ -190,6 +193,11 @@ impl Lab {
             capture: Mutex::default(),
             numbers: AtomicU64::new(1),
         })
+    }
+
+    /// Returns the load of the machines over time.
+    pub fn load(&self) -> &LoadHistory {
+        &self.load
     }
 
     /// Returns a number that was not used in this lab yet.

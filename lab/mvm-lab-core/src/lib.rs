@@ -7,8 +7,8 @@
 //! In a plain test function, [`test_cluster`] does all of this in one call.
 //!
 //! The main modules form layers, each of which uses only earlier ones: `event`, `network`,
-//! `container`, `environment`, `machine`, `lab`, `checkpoint`, `replay`, `scenario`, `runner`,
-//! `simulation`.
+//! `container`, `environment`, `machine`, `observe`, `lab`, `checkpoint`, `replay`, `scenario`,
+//! `runner`, `simulation`.
 
 pub mod checkpoint;
 pub mod connectivity;
@@ -29,6 +29,7 @@ pub mod cluster_cache;
 pub mod durations;
 pub mod event;
 pub mod interrupts;
+pub mod observe;
 pub mod operation;
 pub mod properties;
 pub mod report;
@@ -39,7 +40,6 @@ pub mod scenario;
 pub mod scratch;
 pub mod seed;
 pub mod simulation;
-pub mod starvation;
 pub mod storage;
 pub mod warm;
 

@@ -16,6 +16,9 @@ use tokio::sync::Notify;
 /// Further unreadable messages are only counted.
 const UNREADABLE_WARNINGS_MAX: u64 = 5;
 
+/// The rest of a killed program's output arrives within this time, which includes a stop's grace.
+const KILL_AFTERMATH: Duration = Duration::from_secs(30);
+
 /// The properties of a run. Cheap to clone, and usable from any thread.
 #[derive(Clone)]
 pub struct PropertyLog(Arc<Shared>);
@@ -34,7 +37,9 @@ struct State {
     violated: Option<Property>,
     /// When each source last reported a known failure.
     known_failures: BTreeMap<String, Instant>,
-    /// The number of streams that are within a message.
+    /// When the lab last killed or stopped a process of each machine.
+    kills: BTreeMap<String, Instant>,
+    /// The number of streams that are within a message, and of messages that a kill cut off.
     unfinished: u64,
     is_only_printed: bool,
     is_deferred: bool,
@@ -66,6 +71,9 @@ impl PropertyLog {
             Ok(Message::SetupComplete) => self.change(|state| state.table.setup_complete = true),
             Ok(Message::StopFaults(duration)) => self.request_quiet(source, duration),
             Ok(Message::Ignored) => {}
+            Err(_) if self.is_cut_off(source, message) => {
+                self.change(|state| state.unfinished += 1)
+            }
             Err(error) => {
                 let count = self.change(|state| {
                     state.table.unreadable += 1;
@@ -108,12 +116,9 @@ impl PropertyLog {
         self.change(|state| state.table.note_unread_catalog(machine, reason));
     }
 
-    /// Returns the properties so far. An unfinished message counts as unreadable.
+    /// Returns the properties so far.
     pub fn snapshot(&self) -> Properties {
-        let state = self.0.state.lock();
-        let mut table = state.table.clone();
-        table.unreadable += state.unfinished;
-        table
+        self.0.state.lock().table.clone()
     }
 
     /// Returns the first violated property that is no known failure.
@@ -179,6 +184,10 @@ impl PropertyLog {
         self.change(|state| state.is_only_printed = true);
     }
 
+    pub(crate) fn is_only_printed(&self) -> bool {
+        self.0.state.lock().is_only_printed
+    }
+
     /// Waits for a violation that must end the steps at once. Cancel safe.
     pub(crate) async fn ends_run(&self) {
         self.wait_for(|state| {
@@ -204,7 +213,11 @@ impl PropertyLog {
         });
         let unreadable = state.table.remark();
         let unreadable = unreadable.map(|text| Evidence::new(Code::Unobserved, text).about("sdk"));
-        violated.chain(unreadable).collect()
+        let unfinished = (state.unfinished > 0).then(|| {
+            let text = "an SDK message was cut off by the end of its program or of the run";
+            Evidence::new(Code::PartialCoverage, text).about("sdk")
+        });
+        violated.chain(unreadable).chain(unfinished).collect()
     }
 
     /// Forgets the state of machines that a checkpoint replaces. Their results stay.
@@ -215,6 +228,21 @@ impl PropertyLog {
     /// Adds the results of a checkpoint, which its processes will not report again.
     pub(crate) fn restore(&self, saved: &Properties) {
         self.update(|table, at_ms| table.restore(saved, at_ms));
+    }
+
+    /// Notes that the lab is about to end a process, which may be within a message.
+    pub(crate) fn note_kill(&self, machine: &str) {
+        self.0
+            .state
+            .lock()
+            .kills
+            .insert(machine.to_owned(), Instant::now());
+    }
+
+    fn is_cut_off(&self, source: &str, message: &[u8]) -> bool {
+        let kill = self.0.state.lock().kills.get(source).copied();
+        kill.is_some_and(|at| at.elapsed() < KILL_AFTERMATH)
+            && serde_json::from_slice::<serde_json::Value>(message).is_err_and(|it| it.is_eof())
     }
 
     fn request_quiet(&self, source: &str, duration: Duration) {
@@ -280,6 +308,21 @@ impl PropertyLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_message_that_the_lab_cut_off_is_not_unreadable() {
+        for (killed, rest, expected) in [
+            ("b", "", Code::PartialCoverage),
+            ("a", "\n", Code::PartialCoverage),
+            ("b", "\n", Code::Unobserved),
+            ("a", "\"}}\n", Code::Unobserved),
+        ] {
+            let log = PropertyLog::new(Instant::now(), drop);
+            log.note_kill(killed);
+            log.receiver("a")(format!("{{\"antithesis_assert\":{{\"mess{rest}").as_bytes());
+            assert_eq!(log.evidence()[0].code, expected, "{killed} {rest}");
+        }
+    }
 
     #[test]
     fn a_request_to_stop_faults_reaches_its_listener_or_warns_once() {

@@ -248,7 +248,8 @@ mod tests {
             command: &[],
         };
         folder.conclude(&verdict).unwrap();
-        let written: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        let written: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
         assert_eq!(written["validity"], "invalid");
         assert_eq!(written["verdict"], "failed");
     }

@@ -15,6 +15,7 @@ use crate::{
     lab::Lab,
     machine::{Machine, MachineError},
     network::Network,
+    observe::RunObserver,
     properties::PropertyLog,
     replay::ReplayTracker,
     run_folder::RunFolder,
@@ -58,6 +59,7 @@ pub struct Run {
     /// Background tasks, which continue while machines are kept for inspection. They end before the
     /// machines, also when the run is dropped.
     pub background: Arc<BackgroundTasks>,
+    pub(crate) observer: Arc<RunObserver>,
     /// The machines and the network.
     pub lab: Arc<Lab>,
     /// The output folder.
@@ -104,6 +106,11 @@ impl Run {
         self.recorder.properties()
     }
 
+    /// Returns the observer of crashes, memory and load.
+    pub fn observer(&self) -> &RunObserver {
+        &self.observer
+    }
+
     /// Returns the network.
     pub fn network(&self) -> &Network {
         self.lab.network()
@@ -148,7 +155,9 @@ impl Run {
         self.recorder.record(Event::StepStarted {
             step: name.to_owned(),
         });
-        let result = work.await;
+        let result = work
+            .await
+            .map_err(|failure| self.observer.annotate(failure));
         let outcome = match &result {
             Ok(_) => StepOutcome::Passed,
             Err(failure) => StepOutcome::Failed {
@@ -214,13 +223,28 @@ impl Run {
 
     /// Returns the evidence that the lab observes for every run.
     fn observed(&self) -> Vec<Evidence> {
-        let mut observed = self.properties().evidence();
-        for machine in self.machines() {
-            let limits = machine.volume_limits_met().into_iter();
-            observed
-                .extend(limits.map(|it| Evidence::new(Code::VolumeLimit, it).on(machine.name())));
+        self.observer.evidence()
+    }
+
+    /// Completes the observations after the last step, and adds their doubts to its failure.
+    pub(crate) async fn settle(&self, outcome: Outcome) -> Outcome {
+        let Err(failure) = outcome else {
+            self.observer.after_success().await;
+            return Ok(());
+        };
+        // The error of a workload has its doubts already.
+        let is_raised = self
+            .conclusion()
+            .findings()
+            .iter()
+            .any(|it| (it.evidence.code, it.evidence.at_ms) == (failure.code, failure.at_ms));
+        if is_raised {
+            return Err(failure);
         }
-        observed
+        let at_ms = failure
+            .at_ms
+            .unwrap_or(milliseconds(self.recorder.elapsed()));
+        Err(self.observer.after_failure(failure.at(at_ms)).await)
     }
 
     /// Puts a line, such as a measurement, into the reports.

@@ -14,6 +14,7 @@ use std::{
 use mvm_agent::client::{
     Agent, AgentError, ChannelEnd, ExitStatus, FollowedService, ServiceCommand, ServiceEvent,
 };
+use mvm_agent::container::RestartRecord;
 use mvm_clock::Watched;
 use mvm_machine_core::console::{Console, LineSplitter};
 use mvm_text::{listed, quoted};
@@ -347,8 +348,20 @@ impl LineForwarder<'_> {
             self.place.console.note(lines);
         }
         for text in lines {
-            self.place
-                .publish(Activity::ServiceLine(self.service, text));
+            let (output, restart) = RestartRecord::split_off(text);
+            if !output.is_empty() {
+                self.place
+                    .publish(Activity::ServiceLine(self.service, output));
+            }
+            if let Some(RestartRecord {
+                restart_after_exit_code: code,
+            }) = restart
+            {
+                self.place.publish(Activity::ServiceExited(
+                    self.service,
+                    ExitStatus::Code(code.into()),
+                ));
+            }
             self.place.recorder.line(&Line {
                 machine: &self.place.machine,
                 service: Some(self.service),

@@ -106,22 +106,6 @@ impl Properties {
         })
     }
 
-    /// Removes the violations from `from_ms` on, and returns their properties as they were.
-    pub fn discard_violations(&mut self, from_ms: u64) -> Vec<Property> {
-        let mut discarded = Vec::new();
-        for property in &mut self.all {
-            if property
-                .violation()
-                .is_some_and(|example| example.at_ms >= from_ms)
-            {
-                discarded.push(property.clone());
-                property.first_false = None;
-                property.update_status(&self.rules);
-            }
-        }
-        discarded
-    }
-
     /// Notes that the catalog of `machine` is incomplete.
     pub fn note_unread_catalog(&mut self, machine: &str, reason: &str) {
         self.unread_catalogs

@@ -3,12 +3,13 @@
 //! Exit statuses miss many: a worker, a server under a supervisor of its own, and a unit whose
 //! failures systemd ignores. The kernel starts the handler of core dumps for all (core(5)).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::container::{BASH, TOOLS};
 
 use super::{Machine, MachineError};
+use crate::run_folder::shell_line;
 
 /// `/dev` is in memory in each kind of machine, so faults of disks do not affect it.
 const HANDLER_FILE: &str = "/dev/.mvm-crash";
@@ -50,7 +51,7 @@ impl Machine {
     /// Returns `None` if the machine does not respond, or has a `kernel.core_pattern` of its own.
     #[boxed]
     pub async fn report_crashes(&self) -> Option<BTreeSet<String>> {
-        self.state.lock().reports_crashes = true;
+        self.report_crashes_from_next_start();
         self.awake_agent().ok()?;
         // The programs of a health check are not under test.
         let _suspension = self.suspend_health_checks().await;
@@ -60,6 +61,32 @@ impl Machine {
         let mut lines = listed.lines();
         let is_on = lines.next_back()?.contains(HANDLER_FILE);
         is_on.then(|| lines.map(str::to_owned).collect())
+    }
+
+    pub(crate) fn report_crashes_from_next_start(&self) {
+        self.state.lock().reports_crashes = true;
+    }
+
+    /// The journal is not followed during a shutdown. So this stops the topology's units first, and
+    /// sends later reports to the serial console.
+    pub(super) async fn watch_shutdown(&self, grace: Duration) {
+        if !self.has_systemd() || !self.state.lock().reports_crashes {
+            return;
+        }
+        let raise = format!(
+            "cd /proc/sys/kernel && read -r old <core_pattern && case $old in *{HANDLER_FILE}*)
+                 echo '|/bin/sh {HANDLER_FILE} 2 %P %s %c' >core_pattern
+             esac"
+        );
+        // The shutdown stops the units in any case.
+        let units = shell_line(&self.declared_units());
+        if !units.is_empty() {
+            let _ = self
+                .execute_within(&format!("systemctl stop {units}"), grace)
+                .await;
+        }
+        let _ = self.execute_within(&raise, grace).await;
+        self.sync_journal(grace).await;
     }
 
     /// Turns the reports on again after a restart.

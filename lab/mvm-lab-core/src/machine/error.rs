@@ -10,11 +10,14 @@ use mvm_machine_core::{
     qmp::QmpError,
 };
 use mvm_text::{duration::show, quoted};
+use mvm_verdict::Evidence;
 
 use crate::{service::ServiceError, wait::WaitError};
 
 /// The `what` of a [`MachineError::Impossible`] for a failed start.
 pub(crate) const START: &str = "start";
+/// The same for a wait for a container.
+pub(super) const WAIT: &str = "wait for the container of";
 
 /// Errors of operations on a machine.
 #[derive(Debug, thiserror::Error)]
@@ -186,9 +189,53 @@ pub enum MachineError {
     },
 }
 
-/// Whether the caller asked for a fault that cannot be injected.
+/// An error of a container, with the doubts for which the released [`MachineError`] has no field.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+pub struct ContainerError {
+    pub(crate) error: MachineError,
+    pub(crate) doubts: Vec<Evidence>,
+}
+
+impl From<MachineError> for ContainerError {
+    fn from(error: MachineError) -> ContainerError {
+        ContainerError {
+            error,
+            doubts: Vec::new(),
+        }
+    }
+}
+
+/// With a doubt, the result is no [assertion](MachineError::is_assertion).
+impl From<ContainerError> for MachineError {
+    fn from(ContainerError { error, doubts }: ContainerError) -> MachineError {
+        match doubts.into_iter().next() {
+            Some(doubt) => MachineError::Impossible {
+                why: format!("{doubt}\n  {error}"),
+                machine: doubt.machine.unwrap_or_default(),
+                what: WAIT,
+            },
+            None => error,
+        }
+    }
+}
+
+/// Returns whether the error of a fault means that it cannot be injected.
 pub fn is_refused_fault(error: &MachineError) -> bool {
-    matches!(error, MachineError::Impossible { what, .. } if *what != START)
+    matches!(error, MachineError::Impossible { .. })
+}
+
+/// Returns whether the error of a start means that the guest could not set itself up, as when its
+/// file system does not mount.
+pub fn is_refused_start(error: &MachineError) -> bool {
+    matches!(
+        error,
+        MachineError::Impossible { .. }
+            | MachineError::Agent {
+                source: AgentError::Guest { .. },
+                ..
+            }
+    )
 }
 
 impl MachineError {

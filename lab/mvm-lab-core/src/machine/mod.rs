@@ -18,6 +18,7 @@ mod provision;
 mod public_network;
 mod server;
 mod services;
+mod shortage;
 mod shutdown;
 mod start;
 mod state;
@@ -55,7 +56,7 @@ use tokio::{
 use self::{
     client_port::ClientLink,
     services::ServiceTable,
-    state::{AgentConnection, OperationGates, RuntimeState},
+    state::{AgentConnection, Lifecycle, OperationGates, RuntimeState},
     versions::Version,
 };
 use crate::{
@@ -65,13 +66,14 @@ use crate::{
     ledger::EventSubject,
     network::Network,
     run_folder::RunFolder,
+    scheduler_times::{self, SchedulerTimes},
 };
 
 pub use self::{
     client_port::{ClientCut, ClientPort, Lost, PortState},
-    container::{MachineContainer, is_out_of_memory, parse_restart},
+    container::MachineContainer,
     crash_reports::CrashReport,
-    error::{MachineError, is_refused_fault},
+    error::{ContainerError, MachineError, is_refused_fault, is_refused_start},
     faults::{Clock, Disk, Errors, Guard, Hit},
     server::Server,
     start::StartBy,
@@ -82,6 +84,7 @@ pub(crate) use self::{
     container::{DependencyWait, Readiness},
     error::START,
     faults::{SavedFaults, inject},
+    shortage::{MemoryDenial, is_out_of_memory},
     start::copy_memory,
     state::QemuGuard,
 };
@@ -254,6 +257,20 @@ impl Machine {
         qemu.running()?.brake().processor_time().ok()
     }
 
+    /// Returns the times of QEMU's threads, or the virtual time, unless the machine is off.
+    pub(crate) fn thread_times(&self) -> Option<BTreeMap<PathBuf, SchedulerTimes>> {
+        if mvm_clock::is_simulated() {
+            let (ran, waited) = (self.virtual_processor_time()?, Duration::ZERO);
+            return Some([(self.name().into(), SchedulerTimes { ran, waited })].into());
+        }
+        let pid = if let Lifecycle::On(running, _) = &self.state.lock().lifecycle {
+            running.pid()
+        } else {
+            return None;
+        };
+        Some(scheduler_times::of_threads(pid).collect())
+    }
+
     /// Returns the file the serial console goes to.
     pub fn console_log(&self) -> PathBuf {
         self.common.folder.console(self.name())
@@ -295,6 +312,7 @@ impl Machine {
         }
         tasks.spawn(disks);
         self.publish(Activity::Connected);
+        self.announce_memory(0);
         let agent = running.agent().clone();
         self.client_link
             .modify(|link| link.agent = Some(agent.clone()));

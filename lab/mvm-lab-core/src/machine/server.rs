@@ -223,12 +223,15 @@ impl Machine {
             let why = "it is no service or unit, so nothing would start it again";
             return Err(self.impossible(STOP, why.to_owned()));
         };
-        self.publish(Activity::Killing(&server.process));
+        self.publish(Activity::Stopping(&server.process));
         if !self.has_service(name) {
             let units = Vec::from_iter(server.socket.iter().chain([name]).cloned());
             let stop = format!("systemctl stop {}", shell_line(&units));
             // The job continues after a timeout, and keeps systemd from restarting the unit.
             let is_stopped = self.execute_within(&stop, STOP_GRACE).await?.success();
+            if !is_stopped {
+                self.publish(Activity::Killing(&server.process));
+            }
             self.kill_remaining(server, Owner::Unit(name.clone()))
                 .await?;
             if !is_stopped {

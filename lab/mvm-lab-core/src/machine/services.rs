@@ -8,6 +8,7 @@ use tokio::sync::Mutex;
 
 use super::{Machine, MachineError};
 use crate::{
+    activity::Activity,
     journal,
     service::{Service, ServiceContext, ServiceError},
 };
@@ -75,12 +76,16 @@ impl Machine {
 
     /// Ends a service with `SIGTERM`, and `SIGKILL` after `grace`; returns how it ended.
     pub async fn stop_service(&self, name: &str, grace: Duration) -> Result<String, MachineError> {
-        Ok(self.take_service(name).await?.stop(grace).await)
+        let service = self.take_service(name).await?;
+        self.publish(Activity::Stopping(name));
+        Ok(service.stop(grace).await)
     }
 
     /// Kills a service with `SIGKILL`; returns how it ended.
     pub async fn kill_service(&self, name: &str) -> Result<String, MachineError> {
-        Ok(self.take_service(name).await?.kill().await)
+        let service = self.take_service(name).await?;
+        self.publish(Activity::Killing(name));
+        Ok(service.kill().await)
     }
 
     /// Returns how a service ended, `None` while it runs.

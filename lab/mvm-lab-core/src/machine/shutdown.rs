@@ -13,7 +13,7 @@ use super::{
     Machine, MachineError, QemuGuard,
     state::{Lifecycle, Suspension},
 };
-use crate::event::MachineState;
+use crate::{activity::Activity, event::MachineState};
 
 impl Machine {
     /// Shuts the machine down cleanly. Does nothing if it is off.
@@ -32,6 +32,7 @@ impl Machine {
             return Err(error);
         }
         let _shutting_down = self.gates.shutdown.lock().await;
+        self.publish(Activity::ShuttingDown);
         let enough = async {
             tokio::select! {
                 biased;

@@ -17,8 +17,8 @@ use mvm_machine_core::{
 use mvm_topology::{Container, MemoryPlan, ServiceStart};
 
 use super::{
-    DependencyWait, Machine, MachineError, QemuGuard, error::START, is_refused_fault,
-    state::Suspension,
+    ContainerError, DependencyWait, Machine, MachineError, QemuGuard, error::START,
+    is_refused_fault, state::Suspension,
 };
 use crate::event::{Event, EventDetails, MachineState, StartMethod, precise_ms};
 
@@ -73,20 +73,22 @@ impl Machine {
     /// The first start of a container machine includes the wait for its dependencies.
     #[boxed]
     pub async fn start(&self) -> Result<(), MachineError> {
-        self.start_with(DependencyWait::FirstStart).await
+        Ok(self.start_with(DependencyWait::FirstStart).await?)
     }
 
     #[boxed]
-    pub(crate) async fn start_with(&self, ordering: DependencyWait) -> Result<(), MachineError> {
+    pub(crate) async fn start_with(&self, ordering: DependencyWait) -> Result<(), ContainerError> {
         let ended = self.gates.shutdown.lock().await;
         let mut qemu = self.qemu().await;
         drop(ended);
         if qemu.running().is_some() {
             return Err(MachineError::On {
                 machine: self.name().to_owned(),
-            });
+            }
+            .into());
         }
         self.take_lost();
+        self.state.lock().has_had_pressure = false;
         self.leave_volumes();
         self.check_disk_responds()?;
         let starting = PendingStart::new(self);
@@ -115,6 +117,7 @@ impl Machine {
         let was_on = self.has_been_up();
         self.mark_on(&mut qemu, running, way, began);
         drop(qemu);
+        let mut is_refused = false;
         let started = async {
             self.rescan_disks().await?;
             self.free_disks().await?;
@@ -125,15 +128,17 @@ impl Machine {
                 self.run_first_start().await?;
             }
             self.resume_crash_reports().await?;
-            self.apply_before_services().await?;
+            let applied = self.apply_before_services().await;
+            is_refused = applied.as_ref().is_err_and(is_refused_fault);
+            applied?;
             drop(suspended_faults);
             self.start_services(was_on, ordering).await
         };
         let started = started.await;
         drop(starting);
         match started {
-            Ok(()) => self.apply_faults().await,
-            Err(error) => Err(self.blame_faults(error, pid).await),
+            Ok(()) => Ok(self.apply_faults().await?),
+            Err(error) => Err(self.blame_faults(error, is_refused, pid).await),
         }
     }
 
@@ -141,7 +146,7 @@ impl Machine {
         &self,
         was_on: bool,
         ordering: DependencyWait,
-    ) -> Result<(), MachineError> {
+    ) -> Result<(), ContainerError> {
         self.release_units().await?;
         self.apply_clock().await?;
         let services = self.member().config.services.iter();
@@ -176,13 +181,18 @@ impl Machine {
 
     /// If faults may have caused a start to fail, names them in the error, and turns the machine
     /// off for the next attempt.
-    async fn blame_faults(&self, error: MachineError, pid: u32) -> MachineError {
+    async fn blame_faults(
+        &self,
+        error: ContainerError,
+        is_refused: bool,
+        pid: u32,
+    ) -> ContainerError {
         let faults = self.disk_faults().join(", ");
         let mut qemu = self.qemu().await;
         // If the machine has crashed meanwhile, that is the cause, and another start may be under
         // way.
         let is_same = qemu.running().is_some_and(|running| running.pid() == pid);
-        if !is_same || faults.is_empty() && !is_refused_fault(&error) {
+        if !is_same || faults.is_empty() && !is_refused {
             drop(qemu);
             // Faults may have been reverted meanwhile. The first error is the one to report.
             let _ = self.apply_faults().await;
@@ -190,12 +200,12 @@ impl Machine {
         }
         self.kill_machine(&mut qemu).await;
         self.record_state(MachineState::Crashed);
-        let why = if is_refused_fault(&error) {
+        let why = if is_refused {
             error.to_string()
         } else {
             format!("{faults}; if that is the cause, clear the disk and start again\n  {error}")
         };
-        self.impossible(START, why)
+        self.impossible(START, why).into()
     }
 
     async fn bring_up(&self) -> Result<(Running, StartMethod), MachineError> {

@@ -8,7 +8,7 @@ mod report;
 use std::{
     path::PathBuf,
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use async_recursion::async_recursion as boxed;
@@ -29,6 +29,7 @@ use crate::{
     formation::ClusterFormation,
     interrupts::{Interrupt, Interrupts},
     lab::{Lab, StartBy},
+    observe::RunObserver,
     replay::{self, Plan, ReplayTracker},
     run_folder::{RunFolder, RunFolderError, shell_line},
     scenario::{Failure, Outcome, Preparation, Run, Scenario},
@@ -259,10 +260,14 @@ impl ActiveRun {
             Err(failure) => return (None, Err(failure)),
         };
         let steps = async {
-            if let Some(preparation) = preparation {
-                (preparation.run)(&run).await?;
+            let mut outcome = match preparation {
+                Some(preparation) => (preparation.run)(&run).await,
+                None => Ok(()),
+            };
+            if outcome.is_ok() {
+                outcome = steps(&run).await;
             }
-            steps(&run).await
+            run.settle(outcome).await
         };
         let outcome = {
             // After an early stop the steps are kept but not polled, so that their faults stay in
@@ -276,6 +281,7 @@ impl ActiveRun {
                 () = run.properties().ends_run() => Ok(()),
             }
         };
+        run.observer.settle(Duration::MAX);
         // If the cluster did not form, other runs must not wait while its machines are kept
         // running.
         run.formed.end();
@@ -488,12 +494,25 @@ impl RunFactory<'_> {
                 text: format!("terminals cannot attach to the machines: {error}"),
             });
         });
+        let background = BackgroundTasks::default();
+        if !mvm_clock::is_simulated() {
+            background.spawn(lab.load().clone().watch());
+        }
+        let (machines, routers) = (lab.machines().cloned(), lab.routers().cloned());
+        let observer = RunObserver::start(
+            topology,
+            machines.collect(),
+            routers.collect(),
+            self.recorder,
+            lab.load().clone(),
+        );
         Ok(Run {
+            observer: Arc::new(observer),
             lab: Arc::new(lab),
             folder: self.folder.clone(),
             control: control.ok().map(Arc::new),
             recorder: self.recorder.clone(),
-            background: Arc::new(BackgroundTasks::default()),
+            background: Arc::new(background),
             formed: Arc::new(ClusterFormation::new(self.scenario)),
             tracker: self.tracker.cloned(),
         })

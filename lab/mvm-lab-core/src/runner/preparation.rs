@@ -3,6 +3,8 @@
 //! The checkpoint is valid only for the same topology, images, QEMU and executable, since another
 //! build may prepare differently. If it is unusable for any reason, the run continues without it.
 
+use std::time::Duration;
+
 use mvm_machine_core::cache::{CacheError, ContentKey, Workspace};
 use mvm_topology::{MemoryPlan, Topology};
 
@@ -72,7 +74,19 @@ async fn prepare(
         outcome = (preparation.run)(&run) => outcome,
         () = run.properties().ends_run() => Ok(()),
     };
-    outcome.and_then(|()| run.raise())?;
+    let outcome = match outcome {
+        Ok(()) => outcome,
+        Err(_) => run.settle(outcome).await,
+    };
+    run.observer.settle(Duration::MAX);
+    if let Err(failure) = outcome.and_then(|()| run.raise()) {
+        // The observer ends with this lab.
+        run.observer
+            .machine_evidence()
+            .into_iter()
+            .for_each(|seen| run.report(seen));
+        return Err(failure);
+    }
     Ok(run)
 }
 

@@ -61,6 +61,8 @@ pub enum Observation {
     HostError,
     /// It opened a database's shared memory while another machine had it open.
     SharedMemory,
+    /// It looked up such a socket or pipe after listing its folder, as `ls -l` and `chown -R` do.
+    ListedSocket,
 }
 
 /// The shared volumes of a lab. The first component of a path names a volume.

@@ -23,6 +23,8 @@ use crate::fuse::{
 
 /// The limit on open files per machine.
 const HANDLES_MAX: usize = 256 * 1024;
+/// A walk of a tree looks a name up to inspect it, and again to change it.
+const LOOKUPS_PER_LISTING: u8 = 3;
 const PERMISSION_BITS: u32 = 0o7777;
 const PATH_BYTES_MAX: usize = 4095;
 
@@ -45,6 +47,9 @@ pub(super) struct VolumeGuest {
     pub(super) observations: Vec<(Observation, String)>,
     pub(super) link: VolumeLink,
     handles: BTreeMap<u64, OpenFile>,
+    /// For each folder that it has listed, the number of lookups of each socket since then.
+    #[serde(default)]
+    listed: BTreeMap<u64, BTreeMap<u64, u8>>,
     /// Changes whenever the machine stops.
     boot: u64,
 }
@@ -214,7 +219,15 @@ impl VolumeServer {
             FuseOperation::Sync => self.note_sync(call).map(empty),
             FuseOperation::Allocate { end, mode } => self.allocate(call, end, mode).map(empty),
             FuseOperation::OpenFolder => Ok(FuseReply::opened_folder(0)),
-            FuseOperation::ReadFolder { offset, bytes, .. } => self.list(node, offset, bytes),
+            FuseOperation::ReadFolder { offset, bytes, .. } => {
+                self.tree.get(node)?;
+                let listed = &mut self.guests[machine].listed;
+                if listed.len() >= HANDLES_MAX {
+                    listed.pop_last();
+                }
+                listed.insert(node, BTreeMap::new());
+                self.list(node, offset, bytes)
+            }
             FuseOperation::Release { handle } => {
                 if let Some(file) = self.guests[machine].handles.remove(&handle) {
                     self.tree.release(file.node);
@@ -267,7 +280,14 @@ impl VolumeServer {
         if matches!(inode.file_type(), FileType::Socket | FileType::Fifo)
             && inode.creator != Some(call.machine)
         {
-            self.observe(call, Observation::ForeignSocket);
+            let listed = self.guests[call.machine].listed.get_mut(&inode.location.0);
+            match listed.map(|lookups| lookups.entry(node).or_default()) {
+                Some(count) if *count < LOOKUPS_PER_LISTING => {
+                    *count += 1;
+                    self.observe(call, Observation::ListedSocket);
+                }
+                _ => self.observe(call, Observation::ForeignSocket),
+            }
         }
         Ok(FuseReply::entry(node, self.attributes(call)?))
     }

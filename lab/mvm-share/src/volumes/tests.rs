@@ -202,6 +202,18 @@ fn uses_that_need_one_kernel_are_noticed() {
 }
 
 #[test]
+fn a_listing_explains_only_a_few_lookups_of_a_socket() {
+    let (_folder, volumes, [mut a, mut b]) = two_kernels();
+    a.ask(MKNOD, ROOT, &[words(&[0o140_777, 0, 0, 0]), text("socket")]);
+    b.ask(READDIR, ROOT, &[longs(&[0, 0, 32])]);
+    for expected in [Observation::ListedSocket, Observation::ForeignSocket] {
+        b.ask(LOOKUP, ROOT, &[text("socket")]);
+        b.ask(LOOKUP, ROOT, &[text("socket")]);
+        assert_eq!(volumes.observations(1).last().unwrap().0, expected);
+    }
+}
+
+#[test]
 fn shared_memory_is_noticed_only_if_two_machines_have_it_open() {
     let (_folder, volumes, [mut a, mut b]) = two_kernels();
     a.open("db-shm");

@@ -262,6 +262,15 @@ fn a_service_that_fills_its_disk_is_unknown() {
 }
 
 #[test]
+fn a_restart_policy_hides_no_crash() {
+    let project = project(
+        "services: { app: { image: archive:image.tar, restart: always,
+           command: sh -c 'mkdir /once && exit 139; exec httpd -f' } }",
+    );
+    assert_has(&project.check(&["test", "."], 1), &["SIGSEGV", "[crash]"]);
+}
+
+#[test]
 fn a_service_that_restarted_or_listens_on_loopback_is_named() {
     let project = project(
         "services: { app: { image: archive:image.tar, restart: always, expose: [80, 81],
@@ -271,7 +280,7 @@ fn a_service_that_restarted_or_listens_on_loopback_is_named() {
     assert_has(
         &said,
         &[
-            "(exit code 3) and was restarted",
+            "app exited by itself 1 time (exit code 3)",
             "port 80 open only on loopback",
         ],
     );

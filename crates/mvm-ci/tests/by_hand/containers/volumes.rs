@@ -33,7 +33,7 @@ volumes: { v: {} }",
         &said,
         &[
             "/probe connect",
-            "a possible cause: b looked up \"/store/socket\", a Unix socket",
+            "but b looked up \"/store/socket\", a Unix socket",
         ],
     );
     assert_eq!(
@@ -135,5 +135,5 @@ fn no_verdict_follows_a_conflict_over_a_page() {
   b: { image: image.tar, command: sh -c 'until rm /v/stored; do sleep 0.1; done; echo >>/v/n; httpd -f', volumes: ['./v:/v'] }",
     );
     let said = project.check(&["test", "."], 3);
-    assert_has(&said, &["through a mapping", "may have lost their writes"]);
+    assert_has(&said, &["through a mapping", "[volume-limit]"]);
 }

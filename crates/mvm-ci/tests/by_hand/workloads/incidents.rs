@@ -54,6 +54,25 @@ fn an_exit_is_listed_unless_it_is_declared_a_failure() {
 }
 
 #[test]
+fn a_script_shows_a_crash_and_is_excused_by_a_lack_of_memory() {
+    let topology = "[machines.one]\nservices.db.command = ['sh', '-c', 'kill -SEGV $$']\n";
+    let test = Test::new(topology, "pass");
+    test.write("test.py", "one.succeed('sleep 2')");
+    test.expect("test .", 0, "; db on one crashed at ");
+    test.write("test.py", "one.succeed('dd bs=8G count=1 2>&-')");
+    test.expect("test .", 3, "raise memory_mib");
+}
+
+#[test]
+fn an_exception_before_a_restarted_service_listens_is_an_exit() {
+    let service = r#"data_disk = true
+services.app.first_command = ['httpd', '-f', '-p', '81']
+services.app.command = ['sh', '-c', 'mkdir /tmp/tried && echo Node.js v20 && exit 1; exec httpd -f -p 81']"#;
+    let test = Test::new(&format!("{TOPOLOGY}{service}"), "pass");
+    test.expect("test . --faults crash", 0, "exception at its start");
+}
+
+#[test]
 fn a_checkpoint_hides_no_forbidden_line() {
     let topology = TOPOLOGY.replace(r#"["httpd", "-f"]"#, "['sh', '-c', 'echo BAD; httpd -f']");
     let test = Test::new(&topology, "pass");

@@ -64,7 +64,7 @@ fn a_pass_mentions_an_unfinished_message() {
         test.expect(
             command,
             0,
-            "; an unreadable SDK message may have been a violation",
+            "; an SDK message was cut off",
         );
     }
 }

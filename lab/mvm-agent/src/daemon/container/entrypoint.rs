@@ -14,7 +14,7 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions, WaitStatus, wait,
 use rustix::stdio::{stderr, stdin, stdout};
 
 use super::{INIT, cgroup, process, resolver::Resolver, say, tmpfs, trying};
-use crate::container::{AGENT, EXEC, MODE, OURS, PID_FILE, Plan, Restart};
+use crate::container::{AGENT, EXEC, MODE, OURS, PID_FILE, Plan, Restart, RestartRecord};
 use crate::daemon::identity::{BOOT_ID, OWN_BOOT_ID};
 use crate::daemon::sys::{self, Leads, Namespaces, Order};
 use crate::daemon::terminal;
@@ -58,9 +58,9 @@ pub(super) fn supervise(plan: &Plan) -> io::Result<u8> {
         if supervisor.is_stopping || !may_restart {
             return Ok(code);
         }
-        say(format_args!(
-            "the entrypoint exited with code {code}, and is restarted"
-        ));
+        say(serde_json::to_string(&RestartRecord {
+            restart_after_exit_code: code,
+        })?);
         if began.elapsed() > LASTING {
             delay = RESTART_DELAY;
         }

@@ -141,5 +141,5 @@ fn trying<T>(what: impl Display, result: Result<T, impl Into<io::Error>>) -> io:
 /// Writes a line among the entrypoint's output.
 fn say(text: impl Display) {
     // Nobody may be reading any more.
-    let _ = writeln!(io::stderr(), "mvm-ci: {text}");
+    let _ = writeln!(io::stderr(), "{}{text}", crate::container::OWN_LINE_PREFIX);
 }

@@ -4,7 +4,6 @@
 mod health;
 mod health_monitor;
 mod readiness;
-mod shortage;
 mod start;
 mod stopwatch;
 mod symptoms;
@@ -32,7 +31,6 @@ use self::health::Health;
 use crate::container::plan::{self, HealthCheck};
 
 pub(crate) use self::{readiness::Readiness, start::DependencyWait};
-pub use self::{shortage::is_out_of_memory, symptoms::parse_restart};
 
 /// Returns the entry of an identity that frees the name `eth0`, which an interface that leads
 /// nowhere has at first.

@@ -10,8 +10,8 @@ use mvm_agent::{
 };
 use mvm_clock::{Watched, sleep, timeout};
 use mvm_machine_core::status::Status;
-use mvm_text::duration::show;
 use mvm_topology::Container;
+use mvm_verdict::{Code, Evidence};
 
 use super::{
     MachineContainer,
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     container::plan::{self, HealthCheck},
-    machine::{Machine, MachineError},
+    machine::{ContainerError, Machine, MachineError, error::WAIT},
     run_folder::shell_line,
     wait::WaitError,
 };
@@ -43,7 +43,6 @@ const LINES_SHOWN: usize = 15;
 const TABLE_BYTES_MAX: u64 = 16 << 20;
 /// The state of a socket that listens, in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
-pub(super) const WAIT: &str = "wait for the container of";
 
 /// The strongest evidence that a container works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +102,7 @@ impl Machine {
     /// If it exits otherwise or is not healthy in time, with its last output; if the machine runs
     /// no container, or is off.
     #[boxed]
-    pub async fn wait_until_healthy(&self) -> Result<(), MachineError> {
+    pub async fn wait_until_healthy(&self) -> Result<(), ContainerError> {
         self.wait_until_ready(None).await.map(drop)
     }
 
@@ -120,7 +119,7 @@ impl Machine {
     ///
     /// As [`Machine::wait_until_healthy`].
     #[boxed]
-    pub async fn confirm_health(&self, allowed: Duration) -> Result<(), MachineError> {
+    pub async fn confirm_health(&self, allowed: Duration) -> Result<(), ContainerError> {
         let container = self.contained()?;
         let Some(check) = container.health_check() else {
             return Ok(());
@@ -166,7 +165,7 @@ impl Machine {
     pub(crate) async fn wait_until_ready(
         &self,
         earlier: Option<Readiness>,
-    ) -> Result<Readiness, MachineError> {
+    ) -> Result<Readiness, ContainerError> {
         let container = self.contained()?;
         let (config, check) = (&container.config, container.health_check());
         if config.is_one_shot || earlier == Some(Readiness::Completed) {
@@ -215,14 +214,12 @@ impl Machine {
         Ok(())
     }
 
-    pub(super) async fn wait_until_completed(&self) -> Result<(), MachineError> {
+    pub(super) async fn wait_until_completed(&self) -> Result<(), ContainerError> {
         let _status = Status::new(format_args!("waiting for {} to exit", self.name()));
         let mut watch = Stopwatch::start(self.common.machines());
         while !self.has_completed(true).await? {
             if watch.read() > COMPLETION_TIMEOUT {
-                return Err(self
-                    .timeout_error(&watch, "exit", "it is still running")
-                    .await);
+                return Err(self.timeout_error(&watch, "exit", "it is still running"));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -234,7 +231,7 @@ impl Machine {
         check: &HealthCheck,
         proof: HealthProof,
         may_complete: bool,
-    ) -> Result<Readiness, MachineError> {
+    ) -> Result<Readiness, ContainerError> {
         let _status = Status::new(format_args!(
             "waiting for {} to become healthy",
             self.name()
@@ -265,20 +262,20 @@ impl Machine {
                 };
                 return Err(match seen.failure {
                     Some(failure) if failure.was_starved => {
-                        let why = format!(
-                            "{}, but its machine lacked processor time; use a quieter host, more cpus, or a longer timeout",
-                            failure.description
-                        );
-                        self.unless_too_small(self.impossible(WAIT, why)).await
+                        let mut error = self.timeout_error(&watch, goal, &failure.description);
+                        let why = "its machine lacked processor time; use a quieter host, more \
+                                   cpus, or a longer timeout";
+                        error.doubts.retain(|doubt| doubt.code != Code::MachineBusy);
+                        error
+                            .doubts
+                            .push(Evidence::new(Code::MachineBusy, why).on(self.name()));
+                        error
                     }
-                    Some(failure) => self.timeout_error(&watch, goal, &failure.description).await,
+                    Some(failure) => self.timeout_error(&watch, goal, &failure.description),
                     None if seen.pid == pid && seen.status == HealthStatus::Healthy => {
                         return Ok(Readiness::Healthy);
                     }
-                    None => {
-                        self.timeout_error(&watch, goal, "its entrypoint keeps exiting")
-                            .await
-                    }
+                    None => self.timeout_error(&watch, goal, "its entrypoint keeps exiting"),
                 });
             }
             let ended = health.wait_for(|health| health.entrypoint.ended != seen.ended);
@@ -291,7 +288,7 @@ impl Machine {
         &self,
         config: &Container,
         earlier: Option<Readiness>,
-    ) -> Result<Readiness, MachineError> {
+    ) -> Result<Readiness, ContainerError> {
         let _status = Status::new(format_args!(
             "watching {}, which has no health check",
             self.name()
@@ -333,15 +330,19 @@ impl Machine {
                     return Ok(Readiness::Running);
                 }
                 (Some(_), None) if now - since >= STABILITY_TIMEOUT => {
-                    return Err(self
-                        .timeout_error(&watch, "listen again", "it runs, and does not listen")
-                        .await);
+                    return Err(self.timeout_error(
+                        &watch,
+                        "listen again",
+                        "it runs, and does not listen",
+                    ));
                 }
                 // A container that has just come up gets the time to show that it stays.
                 _ if since > STABILITY_TIMEOUT => {
-                    return Err(self
-                        .timeout_error(&watch, "stay up", "its entrypoint keeps exiting")
-                        .await);
+                    return Err(self.timeout_error(
+                        &watch,
+                        "stay up",
+                        "its entrypoint keeps exiting",
+                    ));
                 }
                 _ => sleep(POLL_INTERVAL).await,
             }
@@ -355,7 +356,7 @@ impl Machine {
     /// # Errors
     ///
     /// Also if the machine is off.
-    pub async fn has_completed(&self, may: bool) -> Result<bool, MachineError> {
+    pub async fn has_completed(&self, may: bool) -> Result<bool, ContainerError> {
         let container @ MachineContainer { config, image, .. } = self.contained()?;
         let may = may || container.is_preparatory();
         self.awake_agent()?;
@@ -365,10 +366,12 @@ impl Machine {
             }
             None if config.runs_once => return Ok(true),
             None => {
-                return Err(self.impossible(
-                    WAIT,
-                    format!("its service {} is stopped", Container::SERVICE),
-                ));
+                return Err(self
+                    .impossible(
+                        WAIT,
+                        format!("its service {} is stopped", Container::SERVICE),
+                    )
+                    .into());
             }
             Some(how) if may && how == ExitStatus::Code(0).to_string() => return Ok(true),
             Some(how) if how == ExitStatus::Code(0).to_string() => {
@@ -382,29 +385,30 @@ impl Machine {
             how: format!("ended: {how}"),
             output: self.last_output(),
         };
-        Err(self.unless_too_small(error).await)
+        Err(self.container_error(error))
     }
 
-    async fn timeout_error(&self, watch: &Stopwatch, goal: &str, seen: &str) -> MachineError {
-        let (elapsed, observation) = (watch.elapsed(), format!("{seen}{}", self.last_output()));
-        if watch.was_mostly_busy() {
-            let why = format!(
-                "it did not {goal} within {:.0}, but machines were busy for most of that time, so it may only be slow: {observation}",
-                show(elapsed)
-            );
-            return self.unless_too_small(self.impossible(WAIT, why)).await;
-        }
+    fn timeout_error(&self, watch: &Stopwatch, goal: &str, seen: &str) -> ContainerError {
         let source = WaitError {
             condition: format!("the container {goal}"),
-            elapsed,
-            allowed: elapsed,
-            observation,
+            elapsed: watch.elapsed(),
+            allowed: watch.elapsed(),
+            observation: format!("{seen}{}", self.last_output()),
         };
-        self.unless_too_small(MachineError::Wait {
-            machine: self.name().to_owned(),
-            source,
-        })
-        .await
+        let machine = self.name().to_owned();
+        let mut error = self.container_error(MachineError::Wait { machine, source });
+        if watch.was_mostly_busy() {
+            let why = "machines were busy for most of that time, so it may only be slow";
+            error
+                .doubts
+                .push(Evidence::new(Code::MachineBusy, why).on(self.name()));
+        }
+        error
+    }
+
+    pub(super) fn container_error(&self, error: MachineError) -> ContainerError {
+        let doubts = Vec::from_iter(self.shortage_in(&self.last_output()));
+        ContainerError { error, doubts }
     }
 
     /// Returns the end of the entrypoint's log, as the end of a message.
@@ -422,7 +426,7 @@ impl Machine {
     }
 
     /// Returns the process id of the entrypoint, unless it waits for a restart or has ended.
-    pub(super) async fn entrypoint_pid(&self) -> Result<Option<u32>, MachineError> {
+    pub async fn entrypoint_pid(&self) -> Result<Option<u32>, MachineError> {
         Ok(self
             .read_file(PID_FILE)
             .await?

@@ -25,7 +25,7 @@ use super::{MachineContainer, readiness::HealthProof};
 use crate::{
     container::{archive, failure_message, plan},
     event::Event,
-    machine::{Common, Machine, MachineError, START},
+    machine::{Common, ContainerError, Machine, MachineError, START},
     run_folder::shell_line,
     runs_directory,
     wait::POLL_INTERVAL,
@@ -90,7 +90,7 @@ impl Machine {
         &self,
         was_on: bool,
         ordering: DependencyWait,
-    ) -> Result<(), MachineError> {
+    ) -> Result<(), ContainerError> {
         let Some(MachineContainer { config, image, .. }) = self.container() else {
             return Ok(());
         };
@@ -117,7 +117,7 @@ impl Machine {
                     .await?;
             }
         }
-        self.send_plan(SET_UP, &plan).await.map(drop)
+        Ok(self.send_plan(SET_UP, &plan).await.map(drop)?)
     }
 
     /// Returns the lines of the machine's hosts file, and those that only a container's DNS server
@@ -228,7 +228,7 @@ impl Machine {
         &self,
         was_on: bool,
         ordering: DependencyWait,
-    ) -> Result<(), MachineError> {
+    ) -> Result<(), ContainerError> {
         let Some(MachineContainer { config, .. }) = self
             .container()
             .filter(|container| !(was_on && container.config.runs_once))
@@ -245,7 +245,7 @@ impl Machine {
             let output = self.run_in_container(hook, STEP_TIMEOUT).await?;
             if !output.success() {
                 let error = self.command_error(&shell_line(&hook.command), &output);
-                return Err(self.unless_too_small(error).await);
+                return Err(self.container_error(error));
             }
         }
         Ok(())
@@ -269,7 +269,7 @@ impl Machine {
         &self,
         was_on: bool,
         ordering: DependencyWait,
-    ) -> Result<(), MachineError> {
+    ) -> Result<(), ContainerError> {
         let config = &self.contained()?.config;
         if !was_on || ordering == DependencyWait::EveryStart {
             let waits = config
@@ -296,7 +296,7 @@ impl Machine {
         name: &str,
         condition: Condition,
         was_on: bool,
-    ) -> Result<(), MachineError> {
+    ) -> Result<(), ContainerError> {
         let machines = self.common.machines();
         let other = machines
             .iter()
@@ -311,10 +311,12 @@ impl Machine {
             if other.is_starting() {
                 absent = Instant::now();
             } else if absent.elapsed() > START_SPREAD {
-                return Err(self.impossible(
-                    START,
-                    format!("it depends on {name}, whose container has not been started"),
-                ));
+                return Err(self
+                    .impossible(
+                        START,
+                        format!("it depends on {name}, whose container has not been started"),
+                    )
+                    .into());
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -323,10 +325,12 @@ impl Machine {
             Condition::Completed => other.wait_until_completed().await,
             Condition::Healthy => {
                 let Some(check) = container.health_check() else {
-                    return Err(self.impossible(
-                        START,
-                        format!("it waits for {name} to be healthy, which has no health check"),
-                    ));
+                    return Err(self
+                        .impossible(
+                            START,
+                            format!("it waits for {name} to be healthy, which has no health check"),
+                        )
+                        .into());
                 };
                 other
                     .wait_for_check(&check, HealthProof::Status, false)

@@ -9,7 +9,7 @@ use std::{
 };
 
 use mvm_clock::Instant;
-use mvm_machine_core::{accelerator::Accelerator, machine::Running};
+use mvm_machine_core::accelerator::Accelerator;
 
 use crate::{
     machine::Machine,
@@ -57,26 +57,13 @@ impl Stopwatch {
         self.read += passed;
         let (mut waited, mut threads) = (passed.saturating_sub(GAP_MAX), BTreeMap::new());
         for machine in self.machines.iter().filter_map(Weak::upgrade) {
-            if let Some(ran) = machine.virtual_processor_time() {
-                let waited = Duration::ZERO;
-                threads.insert(machine.name().into(), SchedulerTimes { ran, waited });
-                continue;
+            if machine.is_busy() {
+                waited = passed;
             }
-            match machine
-                .try_qemu()
-                .map(|qemu| qemu.running().map(Running::pid))
-            {
-                Some(pid) => threads.extend(pid.into_iter().flat_map(scheduler_times::of_threads)),
-                None => waited = passed,
-            }
+            threads.extend(machine.thread_times().unwrap_or_default());
         }
-        let mut busy = waited;
-        for (thread, now) in &threads {
-            let before = self.threads.get(thread).copied().unwrap_or_default();
-            let own = now.waited.saturating_sub(before.waited);
-            waited = waited.max(own);
-            busy = busy.max(own + now.ran.saturating_sub(before.ran));
-        }
+        let (starved, busy) = scheduler_times::demand(&self.threads, &threads);
+        let (waited, busy) = (waited.max(starved), waited.max(busy));
         self.threads = threads;
         self.count(passed, busy.min(passed), waited.min(passed));
         self.counted

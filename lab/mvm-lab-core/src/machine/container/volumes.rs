@@ -6,12 +6,13 @@ use mvm_agent::container::{DIVERGED_FILE, JOIN};
 use mvm_share::{MachineId, Observation, SharedVolumes, VolumeSession};
 use mvm_text::quoted;
 use mvm_topology::{Content, SharedMount};
+use mvm_verdict::{Code, Evidence};
 
 use super::DependencyWait;
 use crate::{
     container::shared_volumes,
     event::Event,
-    machine::{Common, Machine, MachineError, START},
+    machine::{Common, ContainerError, Machine, START},
     wait::POLL_INTERVAL,
 };
 
@@ -40,14 +41,6 @@ impl Machine {
         all.find_map(|(observation, path)| (observation == Observation::Data).then_some(path))
     }
 
-    /// Returns whether the machine's mapping of a shared file may have overwritten others' changes.
-    pub(crate) fn had_mapping_conflict(&self) -> bool {
-        self.volumes().is_some_and(|(volumes, id)| {
-            let mut all = volumes.observations(id).into_iter();
-            all.any(|(observation, _)| observation == Observation::MappingConflict)
-        })
-    }
-
     /// Returns the target of a copy that the machine had changed before its renewal.
     pub(crate) async fn diverged_copy(&self) -> Option<String> {
         self.volumes()?;
@@ -55,13 +48,23 @@ impl Machine {
     }
 
     /// Returns the limits of shared volumes that the machine has met, and that Docker lacks.
-    pub fn volume_limits_met(&self) -> Vec<String> {
+    pub fn volume_limits_met(&self) -> Vec<Evidence> {
+        self.volume_limits(|it| !matches!(it, Observation::Data | Observation::ListedSocket))
+    }
+
+    /// Returns the limits that it has probably not met. They only cast doubt on a failure.
+    pub(crate) fn possible_volume_limits(&self) -> Vec<Evidence> {
+        self.volume_limits(|it| it == Observation::ListedSocket)
+    }
+
+    fn volume_limits(&self, counts: fn(Observation) -> bool) -> Vec<Evidence> {
         let all = self
             .volumes()
             .into_iter()
             .flat_map(|(volumes, id)| volumes.observations(id));
-        all.filter(|(observation, _)| *observation != Observation::Data)
+        all.filter(|(observation, _)| counts(*observation))
             .map(|(observation, path)| describe(self.name(), observation, &path))
+            .map(|text| Evidence::new(Code::VolumeLimit, text).on(self.name()))
             .collect()
     }
 
@@ -91,7 +94,7 @@ impl Machine {
         plan: &[u8],
         was_on: bool,
         ordering: DependencyWait,
-    ) -> Result<(), MachineError> {
+    ) -> Result<(), ContainerError> {
         let Some((volumes, id)) = self.volumes() else {
             return Ok(());
         };
@@ -172,7 +175,7 @@ fn describe(machine: &str, observation: Observation, path: &str) -> String {
              to test them, give its data a volume of its own, or use --without for the other \
              services that mount it"
         ),
-        Observation::ForeignSocket => format!(
+        Observation::ForeignSocket | Observation::ListedSocket => format!(
             "{machine} looked up {path}, a Unix socket or named pipe of another service; these \
              work only within one kernel, and each service has its own, so connect them by TCP"
         ),

@@ -116,6 +116,15 @@ impl Machine {
         !self.state.lock().faults.unapplied.is_empty()
     }
 
+    pub(crate) fn forget_unapplied_damage(&self) {
+        self.state.lock().faults.unapplied.clear();
+    }
+
+    /// Returns whether a fault has ever filled one of the machine's disks.
+    pub(in crate::machine) fn has_had_full_disk(&self) -> bool {
+        !self.state.lock().faults.applied.ballast.is_empty()
+    }
+
     /// Warns at the end of a run of damage that never happened.
     pub(crate) fn warn_of_waiting_damage(&self) {
         let waiting = std::mem::take(&mut self.state.lock().faults.waiting);

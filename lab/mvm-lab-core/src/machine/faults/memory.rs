@@ -5,7 +5,10 @@ use mvm_agent::client::AgentError;
 use mvm_fault_core::Fault;
 
 use super::state::MachineSetting;
-use crate::machine::{Machine, MachineError};
+use crate::{
+    activity::Activity,
+    machine::{Machine, MachineError},
+};
 
 impl Machine {
     /// Takes this much memory in total, in MiB, from the machine's programs, until another call or
@@ -20,11 +23,19 @@ impl Machine {
         self.inject(fault).await.map(drop)
     }
 
+    /// Publishes the present pressure, or the next one if that is higher.
+    pub(in crate::machine) fn announce_memory(&self, next_mib: u32) {
+        let mib = self.state.lock().faults.applied.memory_mib.max(next_mib);
+        self.state.lock().has_had_pressure |= mib > 0;
+        self.publish(Activity::MemoryTaken(mib));
+    }
+
     pub(super) async fn apply_memory(&self) -> Result<(), MachineError> {
         let _gate = self.gates.fault.lock().await;
         let mut applied = Ok(());
         loop {
             let mib = self.wanted().memory_mib;
+            self.announce_memory(mib);
             if mib == self.state.lock().faults.applied.memory_mib {
                 return applied;
             }

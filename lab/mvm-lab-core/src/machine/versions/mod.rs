@@ -84,8 +84,9 @@ impl Machine {
         self.check_can_stop(CHANGE)?;
         if self.is_on().await {
             self.check_awake()?;
-            self.publish(Activity::LosingPower);
+            self.publish(Activity::ShuttingDown);
             self.stop_own_services().await;
+            self.watch_shutdown(STOP_GRACE).await;
             self.shutdown(SHUTDOWN_TIMEOUT).await?;
         }
         let qemu = self.qemu().await;

@@ -5,9 +5,10 @@ use std::{
     time::Duration,
 };
 
-use mvm_lab_core::{ExitStatus, machine::CrashReport};
+use mvm_agent::client::ExitStatus;
 
 use super::output::{Cause, OutputTail, shortened, signal_of};
+use crate::machine::CrashReport;
 
 /// An exit is classified after this time. The kernel's report of a lack of memory comes on another
 /// channel, and the journal may have a unit's last lines after its exit.
@@ -21,6 +22,11 @@ pub(super) const ENTRIES_MAX: usize = 100;
 #[derive(Default)]
 pub(super) struct BootState {
     pub(super) is_losing_power: bool,
+    pub(super) is_shutting_down: bool,
+    /// When the kernel last killed a process for memory.
+    pub(super) last_memory_kill: Option<Duration>,
+    /// When the lab asked each service or unit to stop, until it has ended.
+    pub(super) stopping: BTreeMap<String, Duration>,
     pub(super) last_kill: Option<Duration>,
     pub(super) last_watchdog: Option<Duration>,
     /// When a service or unit last ended by each signal.
@@ -44,6 +50,19 @@ pub(super) struct PendingExit {
     pub(super) origin: ExitOrigin,
     /// When the previous life of the service or machine ended.
     pub(super) previous_end: Option<Duration>,
+    pub(super) stage: Stage,
+}
+
+/// The part of its life in which a service ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// It was restarted, and was not up yet.
+    Starting,
+    /// It may have been up, but so briefly that it may still have been connecting to others.
+    Connecting,
+    Running,
+    /// The lab had asked it to stop.
+    Stopping,
 }
 
 pub(super) enum ExitOrigin {
@@ -70,6 +89,7 @@ impl PendingExit {
             status: ExitStatus::Signal(report.signal),
             origin: ExitOrigin::Kernel(shortened(report.program)),
             previous_end,
+            stage: Stage::Running,
         }
     }
 

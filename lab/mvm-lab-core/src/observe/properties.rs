@@ -3,7 +3,7 @@
 use mvm_property::{Assertion, Kind};
 use serde_json::json;
 
-use super::{Incident, IncidentKind};
+use super::incident::{Incident, IncidentKind};
 
 /// The words after the name of a machine's group, for each kind that is a property.
 const PROPERTIES: [(IncidentKind, &str); 2] = [
@@ -12,7 +12,7 @@ const PROPERTIES: [(IncidentKind, &str); 2] = [
 ];
 
 /// Returns the properties of a group or machine that runs.
-pub(crate) fn default_properties(role: &str) -> [Assertion; 2] {
+pub fn default_properties(role: &str) -> [Assertion; 2] {
     PROPERTIES.map(|(_, words)| assertion(role, words, None))
 }
 

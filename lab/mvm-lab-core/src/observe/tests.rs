@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use mvm_lab_core::{
-    ExitStatus::{self, Code, Signal},
-    activity::Activity::{self, *},
-};
+use mvm_agent::client::ExitStatus::{self, Code, Signal};
 use mvm_topology::Topology;
 
-use super::{ExpectedEnds, Incident, IncidentDetector, remarks};
+use super::{
+    detector::IncidentDetector,
+    ends::ExpectedEnds,
+    incident::{Incident, remarks},
+    log::Phase,
+};
+use crate::activity::Activity::{self, *};
 
 const ABORT: Activity<'_> = ServiceExited("db", Signal(6));
 const RUST: &str =
@@ -26,20 +29,24 @@ fn detector(keys: &str) -> IncidentDetector {
         "machines.a.services.db.command = ['db']\n[workload]\nkind = 'set'\nclient = 'etcd'\n{keys}"
     );
     let topology = Topology::parse(&text, "t.toml".as_ref()).unwrap();
-    let mut detector =
-        IncidentDetector::new(topology.workload.as_ref().unwrap(), &topology.machines);
-    detector.set_programs("a", ["db".to_owned()].into());
+    let mut detector = IncidentDetector::new(&topology);
+    detector.log.phase = Phase::Clients;
+    detector.machine("a").programs.insert("db".to_owned());
     detector
 }
 
 fn detect_during(ends: ExpectedEnds, keys: &str, activities: &[Activity<'_>]) -> Vec<Incident> {
     let mut detector = detector(keys);
     detector.expect_ends(Duration::ZERO, "a", ends);
+    feed(&mut detector, activities);
+    detector.log.incidents
+}
+
+fn feed(detector: &mut IncidentDetector, activities: &[Activity<'_>]) {
     for (activity, step) in activities.iter().zip(0..) {
         detector.observe(Duration::from_millis(100 * step), "a", *activity);
     }
-    detector.settle(Duration::MAX);
-    detector.incidents().to_vec()
+    detector.settle_all();
 }
 
 /// `expected` has the kinds, with `!` after those that fail the run.
@@ -67,7 +74,10 @@ fn a_known_failure_excuses_only_a_crash_soon_after_it_on_its_machine() {
         detector.note_known_failure(Duration::ZERO, machine);
         detector.observe(Duration::from_secs(seconds), "a", ABORT);
         detector.settle(Duration::MAX);
-        assert_eq!(detector.incidents()[0].fails, fails, "{machine}, {seconds}");
+        assert_eq!(
+            detector.log.incidents[0].fails, fails,
+            "{machine}, {seconds}"
+        );
     }
 }
 
@@ -370,14 +380,158 @@ fn test_commands_may_kill_a_container_but_its_other_errors_fail() {
     let text = "machines.a.image = 'a:1'\nworkload.kind = 'commands'";
     let topology = Topology::parse(text, "t.toml".as_ref()).unwrap();
     for (status, fails) in [(Signal(9), false), (Code(137), false), (Code(1), true)] {
-        let mut detector =
-            IncidentDetector::new(topology.workload.as_ref().unwrap(), &topology.machines);
+        let mut detector = IncidentDetector::new(&topology);
+        detector.log.phase = Phase::Commands;
         detector.observe(Duration::ZERO, "a", ServiceExited("main", status));
         detector.settle(Duration::MAX);
         assert_eq!(
-            detector.incidents()[0].as_violation("a").is_some(),
+            detector.log.incidents[0].as_violation("a").is_some(),
             fails,
             "{status}"
         );
+    }
+}
+
+const MEMORY: Activity<'_> = ConsoleLine("[    9.1] Out of memory: Killed process 90 (db)");
+const REFUSED: &str = "panic: dial tcp 10.0.0.1:80: connect: connection refused";
+
+#[test]
+fn a_requested_stop_explains_exits_but_no_crash() {
+    for stop in [Stopping("db.service"), ShuttingDown] {
+        for (output, status, expected) in [
+            ("", Code(1), ""),
+            ("", Signal(9), ""),
+            (PYTHON, Code(1), ""),
+            ("", Signal(11), "Crash!"),
+            (GO, Code(2), "Crash!"),
+        ] {
+            let activities = [vec![stop], ending(output, status), vec![Connected]];
+            check("exits = 'failure'", &activities.concat(), expected);
+        }
+    }
+}
+
+#[test]
+fn the_report_of_a_handler_makes_an_error_a_crash() {
+    for (line, expected) in [
+        ("mysqld got signal 11 ;", "Crash!"),
+        ("# Redis 7.0.15 crashed by signal: 11, si_code: 1", "Crash!"),
+        ("*** SIGSEGV (@0x0) received by PID 7", "Crash!"),
+        (
+            "# A fatal error has been detected by the Java Runtime Environment:",
+            "Crash!",
+        ),
+        ("got signal 15", "Exit"),
+        ("worker got signal 9", "Exit"),
+        ("fatal: child 7 was terminated by signal 6", "Exit"),
+        ("installed a crash handler for SIGSEGV", "Exit"),
+    ] {
+        let output = line.to_owned() + &"\nframe".repeat(20);
+        check("", &ending(&output, Code(2)), expected);
+        check("", &ending(&output, Code(0)), "");
+        check(
+            "",
+            &ending(&(output + &"\nserved".repeat(200)), Code(2)),
+            "Exit",
+        );
+    }
+    check(
+        EXPECTED,
+        &ending("Need to abort\ngot signal 6", Code(2)),
+        "Crash",
+    );
+}
+
+#[test]
+fn an_end_before_a_restarted_service_listens_is_an_exit_if_it_then_starts() {
+    // The service ends at each `e`, and is seen to listen at each `l`.
+    for (output, port, course, fails) in [
+        (PYTHON, Some(80), "eel", false),
+        (PYTHON, Some(80), "ee", true),
+        (PYTHON, Some(80), "le", true),
+        (PYTHON, None, "e", false),
+        (PYTHON, None, "........e", true),
+        (REFUSED, Some(80), "eele", false),
+        (REFUSED, Some(80), "l.....e", true),
+        (REFUSED, None, "........e", false),
+        ("panic: torn log", Some(80), "el", true),
+    ] {
+        let mut detector = detector("");
+        detector.machine("a").startups.set_port("db", port);
+        detector.observe(Duration::ZERO, "a", Connected);
+        for (event, step) in course.chars().zip(1..) {
+            let now = Duration::from_secs(2 * step);
+            if event == 'l' {
+                detector.machine("a").startups.note_ports(now, &[80]);
+            }
+            for activity in ending(output, Code(2)).into_iter().filter(|_| event == 'e') {
+                detector.observe(now, "a", activity);
+            }
+        }
+        detector.settle_all();
+        assert_eq!(
+            detector.log.incidents.iter().any(|it| it.fails),
+            fails,
+            "{output} {course}"
+        );
+    }
+}
+
+#[test]
+fn rules_and_pressure_decide_about_a_lack_of_memory() {
+    let killed = ServiceExited("db", Signal(9));
+    let allowed = "exits = 'failure'\n[verdict]\nallow.out-of-memory = true";
+    check(allowed, &[MEMORY, killed, ABORT], "OutOfMemory Crash!");
+    check(
+        "[verdict]\ndeny.out-of-memory = true",
+        &[MEMORY],
+        "OutOfMemory!",
+    );
+    check("", &[MemoryTaken(64), MEMORY, killed, ABORT], "Crash!");
+}
+
+#[test]
+fn the_phase_decides_what_is_evidence() {
+    let terminated = ServiceExited("db", Signal(15));
+    for (phase, rules, activities, expected) in [
+        (Phase::Script, "", vec![terminated, PoweredOff], "passed"),
+        (Phase::Script, "", vec![ABORT], "passed crash"),
+        (
+            Phase::Script,
+            "deny.crash = true",
+            vec![ABORT],
+            "failed crash",
+        ),
+        (Phase::Setup, "", vec![ABORT], "passed"),
+        (Phase::Setup, "", vec![MEMORY], "unknown out-of-memory"),
+        (
+            Phase::Clients,
+            "allow.crash = ['db']",
+            vec![ABORT],
+            "passed crash",
+        ),
+        (
+            Phase::Clients,
+            "deny.exit = true",
+            vec![terminated],
+            "failed exit",
+        ),
+        (
+            Phase::Containers,
+            "",
+            ending(PYTHON, Code(1)),
+            "passed exit",
+        ),
+        (Phase::Containers, "", ending("", Code(139)), "failed crash"),
+    ] {
+        let mut detector = detector(&format!("[verdict]\n{rules}"));
+        detector.log.phase = phase;
+        feed(&mut detector, &activities);
+        detector.log.enter(Phase::Script, |_| false);
+        let evidence = detector.log.evidence();
+        let conclusion = mvm_verdict::decide(&evidence, &detector.log.policy, Default::default());
+        let mut words = vec![conclusion.verdict().word()];
+        words.extend(evidence.iter().map(|it| it.code.name()));
+        assert_eq!(words.join(" "), expected, "{activities:?}");
     }
 }

@@ -1,9 +1,10 @@
 //! Parses the lines of a console: messages of the kernel, of systemd, and of other processes in the
 //! journal.
 
-use mvm_lab_core::{ExitStatus, machine::CrashReport};
+use mvm_agent::client::ExitStatus;
 
-use super::IncidentKind;
+use super::incident::IncidentKind;
+use crate::machine::CrashReport;
 
 /// The beginnings of the kernel's messages about a lack of memory.
 const OUT_OF_MEMORY: [&str; 3] = [

@@ -5,7 +5,9 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use mvm_lab_core::{ExitStatus, machine::is_out_of_memory};
+use mvm_agent::client::ExitStatus;
+
+use crate::machine::is_out_of_memory;
 
 /// The number of lines kept of the end of the output, and of the beginning of a report.
 const LINES_KEPT: usize = 8;
@@ -26,6 +28,18 @@ const CRASH_SIGNALS: [(i32, &str); 7] = [
     (31, "SIGSYS"),
 ];
 
+/// A crash handler may take this long to print its stack traces and exit.
+const HANDLER_TIME: Duration = Duration::from_secs(15);
+/// The headings of the crash reports of the JVM, Redis, glog and sanitizers.
+const CRASH_HEADINGS: [&str; 6] = [
+    "A fatal error has been detected by the Java Runtime",
+    " BUG REPORT START",
+    "*** Check failure stack trace",
+    "Sanitizer:DEADLYSIGNAL",
+    "ERROR: AddressSanitizer: ",
+    "WARNING: MemorySanitizer: ",
+];
+
 /// The reason why a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
@@ -33,6 +47,8 @@ pub(super) enum Cause {
     Error,
     /// The name of a crash signal.
     Signal(&'static str),
+    /// The program's own handler reported a crash, and exited.
+    HandledCrash,
     Panic,
     UncaughtException,
     OutOfMemory,
@@ -59,12 +75,17 @@ struct PanicReport {
 pub(super) struct OutputTail {
     lines: VecDeque<String>,
     report: Option<PanicReport>,
+    /// The latest line by which a handler reported a crash, with its time.
+    handled: Option<(Duration, String)>,
     pub(super) last_at: Duration,
 }
 
 impl OutputTail {
     pub(super) fn push(&mut self, now: Duration, line: &str) {
         let line = shortened(line);
+        if is_crash_report(&line) {
+            self.handled = Some((now, line.clone()));
+        }
         if let Some(runtime) = report_begun_by(&line) {
             self.report = Some(PanicReport {
                 runtime,
@@ -88,6 +109,7 @@ impl OutputTail {
     pub(super) fn clear(&mut self) {
         self.lines.clear();
         self.report = None;
+        self.handled = None;
     }
 
     pub(super) fn is_recent(&self, now: Duration) -> bool {
@@ -99,7 +121,11 @@ impl OutputTail {
         let report = self.report.as_ref().filter(|report| {
             report.has_exit_code(status) || self.is_recent(at) && self.ends_with(report)
         });
-        let lines = self.excerpt(report);
+        let mut lines = self.excerpt(report);
+        let handled = self
+            .handled
+            .as_ref()
+            .filter(|(reported, _)| at <= *reported + HANDLER_TIME);
         let last = self.lines.back().map_or("", String::as_str);
         let signal = signal_of(status);
         let crash = CRASH_SIGNALS
@@ -110,6 +136,12 @@ impl OutputTail {
             // Another process sent it, so the output is unrelated.
             _ if signal.is_some() => return (Cause::Error, lines),
             (_, Some(Runtime::Rust | Runtime::Go | Runtime::Sanitizer)) => Cause::Panic,
+            _ if handled.is_some() => {
+                if let Some((_, line)) = handled.filter(|(_, line)| !lines.contains(line)) {
+                    lines.splice(..0, [line.clone(), "...".to_owned()]);
+                }
+                Cause::HandledCrash
+            }
             (_, Some(Runtime::Python | Runtime::Java)) => Cause::UncaughtException,
             // Node.js and Erlang end their reports with these.
             _ if self.is_recent(at)
@@ -193,6 +225,34 @@ fn report_begun_by(line: &str) -> Option<Runtime> {
     } else {
         None
     }
+}
+
+/// Returns whether a program reports its own crash, as in `got signal 11`.
+fn is_crash_report(line: &str) -> bool {
+    if CRASH_HEADINGS.iter().any(|heading| line.contains(heading)) {
+        return true;
+    }
+    let lower = line.to_ascii_lowercase();
+    let is_segfault = lower.contains("segmentation fault");
+    if !is_segfault && !lower.contains("sig") {
+        return false;
+    }
+    let words = lower.split(|character: char| !character.is_ascii_alphanumeric());
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    let has = |any: &[&str]| {
+        words
+            .iter()
+            .any(|word| any.iter().any(|it| word.eq_ignore_ascii_case(it)))
+    };
+    let names_signal = CRASH_SIGNALS.iter().any(|(number, name)| {
+        let mut pairs = words.windows(2);
+        has(&[name]) || pairs.any(|pair| pair[0] == "signal" && pair[1].parse() == Ok(*number))
+    });
+    (names_signal || is_segfault)
+        && has(&["got", "received", "caught", "crash", "crashed", "fatal", "bug"])
+        // A supervisor reports the end of another process, or a program lists its handlers.
+        && !has(&["child", "exited", "killed", "terminated"])
+        && !["install", "regist", "enabl", "handlers"].iter().any(|stem| lower.contains(stem))
 }
 
 /// Returns whether a line reports a panic of Rust or Go, also one that was caught.

@@ -1,30 +1,15 @@
-//! Incidents: services and machines that end by themselves during a workload, and forbidden log
-//! lines.
-//!
-//! `detector` finds them in the lab's activity, with the parsers in `console` and `output`. None of
-//! these does I/O; `run::monitor` connects them to a run.
-
-mod boot;
-mod console;
-mod detector;
-mod expected;
-mod output;
-mod properties;
-#[cfg(test)]
-mod tests;
+//! Incidents: services and machines that end by themselves, and forbidden log lines.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    time::Duration,
 };
 
 use mvm_text::{counted, listed};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{
-    detector::{ExpectedEnds, IncidentDetector},
-    properties::default_properties,
-};
+use crate::event::milliseconds;
 
 /// Something that happened in a machine, and that no fault explains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,12 +24,21 @@ pub struct Incident {
     pub kind: IncidentKind,
     /// The exit status, the forbidden pattern, or the message of the kernel or QEMU.
     pub status: String,
-    /// Whether it fails the run.
+    /// Whether the policy makes it a failure.
     pub fails: bool,
     /// The number of times that it happened.
     pub count: u64,
     /// The last lines before it first happened.
     pub lines: Vec<String>,
+    /// The name by which rules select it, if that is not `service`.
+    #[serde(skip)]
+    pub(super) subject: Option<String>,
+    /// Whether the test expects it, whatever the rules for its kind say.
+    #[serde(skip)]
+    pub(super) is_excused: bool,
+    /// Whether it is a crash only if its service does not start later.
+    #[serde(skip)]
+    pub(super) is_provisional: bool,
 }
 
 /// The kind of an [`Incident`].
@@ -68,7 +62,7 @@ pub enum IncidentKind {
 }
 
 impl IncidentKind {
-    /// Returns the remedy for a kind that makes the verdict unknown, and `None` for the others.
+    /// Returns the remedy for trouble of the machine, and `None` for the others.
     pub(crate) const fn remedy(self) -> Option<&'static str> {
         match self {
             Self::Crash | Self::Exit | Self::Panic | Self::ForbiddenLog => None,
@@ -86,8 +80,25 @@ impl IncidentKind {
 }
 
 impl Incident {
+    /// Creates an incident of a whole machine.
+    pub(super) fn new(at: Duration, machine: &str, kind: IncidentKind, status: &str) -> Incident {
+        Incident {
+            machine: machine.to_owned(),
+            service: None,
+            at_ms: milliseconds(at),
+            kind,
+            status: status.to_owned(),
+            fails: false,
+            count: 1,
+            lines: Vec::new(),
+            subject: None,
+            is_excused: false,
+            is_provisional: false,
+        }
+    }
+
     /// Returns the description with the last lines, and the remedy if there is one.
-    pub(crate) fn explanation(&self) -> Vec<String> {
+    pub fn explanation(&self) -> Vec<String> {
         let ending = match self.kind {
             _ if self.lines.is_empty() => "",
             IncidentKind::ForbiddenLog => ":",

@@ -9,8 +9,8 @@ use std::{
 };
 
 use super::{
-    Incident,
     boot::{ENTRIES_MAX, PendingExit, SETTLING_TIME, is_named_like},
+    incident::Incident,
     output::{shortened, signal_of},
 };
 
@@ -126,7 +126,7 @@ impl ExpectedCrashes {
                 continue;
             }
             if self.take_lines(&crash) {
-                crash.incident.fails = false;
+                crash.incident.is_excused = true;
                 crash.incident.status += ", an expected crash";
                 if crash.may_be_seen_again() {
                     self.excused.push(crash.exit);

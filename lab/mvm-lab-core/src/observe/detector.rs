@@ -1,0 +1,404 @@
+//! Finds incidents in the activity of machines, and leaves out the ends that faults explain.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use mvm_agent::client::ExitStatus;
+use mvm_text::quoted;
+use mvm_topology::{LogPattern, Topology, WorkloadSection};
+use mvm_verdict::Level;
+
+use super::{
+    boot::{BootState, ENTRIES_MAX, ExitOrigin, PendingExit, SETTLING_TIME, Stage, stem},
+    console::{self, ConsoleLine},
+    ends::{ExpectedEnds, WatchedMachine},
+    incident::{Incident, IncidentKind},
+    log::{IncidentLog, Phase},
+    output::{SIGKILL, is_panic, shortened, signal_of},
+};
+use crate::activity::Activity;
+
+/// The report of a kill under memory pressure may arrive this long after the pressure has ended.
+const PRESSURE_AFTERMATH: Duration = Duration::from_secs(10);
+/// A full disk explains ends for so much longer, as a process may take long to give up, and the
+/// journal lags.
+const FULL_DISK_AFTERMATH: Duration = Duration::from_secs(30);
+/// The time within which the end of a killed process is reported, even on a stalled disk.
+const KILL_AFTERMATH: Duration = Duration::from_secs(300);
+/// Exits stay expected for this time after an outage, as a server may take long to shut down.
+const OPERATION_AFTERMATH: Duration = Duration::from_secs(30);
+/// Many programs panic after a failed assertion. The end of a service is reported within the first
+/// time, and that of a unit, whose journal lags, within the second.
+const KNOWN_FAILURE_AFTERMATH: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
+
+#[derive(Default)]
+pub(super) struct IncidentDetector {
+    pub(super) log: IncidentLog,
+    machines: BTreeMap<String, WatchedMachine>,
+    forbidden: Vec<LogPattern>,
+    expected_crashes: Vec<LogPattern>,
+    pending: VecDeque<PendingExit>,
+}
+
+impl IncidentDetector {
+    pub(super) fn new(topology: &Topology) -> IncidentDetector {
+        let mut detector = IncidentDetector::default();
+        detector.log.policy = topology.policy();
+        for config in &topology.machines {
+            let services = config.services.iter().map(|service| service.name.clone());
+            detector.machine(&config.name).services = services.collect();
+        }
+        if let Some(section) = &topology.workload {
+            detector.set_patterns(section);
+        }
+        detector
+    }
+
+    pub(super) fn set_patterns(&mut self, section: &WorkloadSection) {
+        self.forbidden.clone_from(&section.forbidden_logs);
+        self.expected_crashes.clone_from(&section.expected_crashes);
+    }
+
+    pub(super) fn machine(&mut self, name: &str) -> &mut WatchedMachine {
+        self.machines.entry(name.to_owned()).or_default()
+    }
+
+    pub(super) fn note_known_failure(&mut self, at: Duration, machine: &str) {
+        if let Some(machine) = self.machines.get_mut(machine) {
+            machine.last_known_failure = Some(at);
+        }
+    }
+
+    pub(super) fn expect_ends(&mut self, now: Duration, machine: &str, ends: ExpectedEnds) {
+        if let Some(machine) = self.machines.get_mut(machine) {
+            machine.expected = ends;
+            machine.exits_expected_until = match ends {
+                ExpectedEnds::None => now,
+                ExpectedEnds::LateExits => now + OPERATION_AFTERMATH,
+                ExpectedEnds::Exits | ExpectedEnds::All => Duration::MAX,
+            };
+        }
+    }
+
+    /// Classifies all ends of the phase, including those of services that never started again.
+    pub(super) fn settle_all(&mut self) {
+        self.settle(Duration::MAX);
+        let machines = self.machines.values_mut();
+        for crash in Vec::from_iter(machines.flat_map(|machine| machine.startups.reset())) {
+            self.log.add(crash);
+        }
+    }
+
+    pub(super) fn observe(&mut self, now: Duration, name: &str, activity: Activity<'_>) {
+        self.settle(now);
+        if matches!(activity, Activity::Connected) {
+            // Their classification needs the output of the boot that has ended.
+            let (own, others) = self
+                .pending
+                .drain(..)
+                .partition(|exit| exit.machine == name);
+            self.pending = others;
+            own.into_iter().for_each(|exit| self.settle_exit(exit));
+        }
+        let Some(machine) = self.machines.get_mut(name) else {
+            return;
+        };
+        let boot = &mut machine.boot;
+        match activity {
+            Activity::Connected => {
+                *boot = BootState::default();
+                machine.crashes.note_boot(now);
+                machine.startups.note_boot(now);
+            }
+            Activity::ConsoleLine(line) => self.console_line(now, name, line),
+            Activity::ServiceStarting(service) => {
+                boot.killed.remove(stem(service));
+                boot.stopping.remove(stem(service));
+                machine.startups.note_restart(now, service);
+            }
+            Activity::ServiceLine(service, line) => {
+                boot.services
+                    .entry(service.to_owned())
+                    .or_default()
+                    .push(now, line);
+                let matched = find_match(&self.expected_crashes, line, line).and(Some(line));
+                machine.crashes.note_line(now, service, None, matched);
+                self.check_line(now, name, Some(service), line, line);
+                self.check_panic(now, name, service, line);
+            }
+            Activity::ServiceExited(service, status) => {
+                let output = boot.services.remove(service).unwrap_or_default();
+                self.exited(now, name, service, status, ExitOrigin::Service(output));
+            }
+            Activity::Killing(selector) => {
+                boot.last_kill = Some(now);
+                boot.killed.insert(stem(selector).to_owned());
+            }
+            Activity::Stopping(service) => _ = boot.stopping.insert(stem(service).to_owned(), now),
+            Activity::ShuttingDown => boot.is_shutting_down = true,
+            Activity::MemoryTaken(0) => {
+                machine.pressed_until = machine.pressed_until.min(now + PRESSURE_AFTERMATH);
+            }
+            Activity::MemoryTaken(_) => machine.pressed_until = Duration::MAX,
+            Activity::Damaging => machine.is_damaged = true,
+            Activity::FillingDisk => machine.excused_until = Duration::MAX,
+            Activity::DisksFreed => machine.excused_until = now + FULL_DISK_AFTERMATH,
+            Activity::LosingPower => boot.is_losing_power = true,
+            Activity::PoweredOff => {
+                if self.log.phase != Phase::Script
+                    && self.log.exit_level(name, None) != Level::Allow
+                    && !boot.is_shutting_down
+                    && !machine.is_excused(now)
+                    && !machine.expects_exit(now)
+                {
+                    self.add(Incident::new(
+                        now,
+                        name,
+                        IncidentKind::Exit,
+                        "power-off or reboot",
+                    ));
+                }
+            }
+            Activity::Lost(why) => {
+                let (why, log) = why.split_once('\n').unwrap_or((why, ""));
+                self.add(Incident {
+                    lines: log.lines().map(shortened).collect(),
+                    ..Incident::new(now, name, IncidentKind::Machine, why)
+                });
+            }
+        }
+    }
+
+    /// Classifies the exits that are old enough at the time `now`.
+    pub(super) fn settle(&mut self, now: Duration) {
+        while self
+            .pending
+            .front()
+            .is_some_and(|exit| exit.at + SETTLING_TIME <= now)
+        {
+            if let Some(exit) = self.pending.pop_front() {
+                self.settle_exit(exit);
+            }
+        }
+        self.settle_crashes(now);
+    }
+
+    fn settle_crashes(&mut self, now: Duration) {
+        let machines = self.machines.values_mut();
+        let crashes = Vec::from_iter(machines.flat_map(|machine| machine.crashes.settle(now)));
+        for crash in crashes {
+            self.add(crash);
+        }
+    }
+
+    fn settle_exit(&mut self, exit: PendingExit) {
+        let Some(machine) = self.machines.get_mut(&exit.machine) else {
+            return;
+        };
+        let Some(mut incident) = machine.classify(&exit, &self.log) else {
+            return;
+        };
+        let aftermath = KNOWN_FAILURE_AFTERMATH[usize::from(exit.unit().is_some())];
+        let is_known = machine
+            .last_known_failure
+            .is_some_and(|at| at.abs_diff(exit.at) <= aftermath);
+        if is_known && incident.kind != IncidentKind::OutOfMemory {
+            incident.is_excused = true;
+            incident.status += ", after a known failure";
+            self.add(incident);
+        } else if incident.kind != IncidentKind::Crash || self.expected_crashes.is_empty() {
+            self.add(incident);
+        } else {
+            let has_namesake = machine.boot.has_namesake(&exit);
+            machine.crashes.hold(exit, incident, has_namesake);
+        }
+    }
+
+    fn console_line(&mut self, now: Duration, name: &str, line: &str) {
+        let (meaning, message) = console::parse(line);
+        self.check_line(now, name, None, line, message);
+        let Some(machine) = self.machines.get_mut(name) else {
+            return;
+        };
+        match meaning {
+            // Damage to the root disk may end init or the file system.
+            ConsoleLine::KernelTrouble(IncidentKind::Kernel) if machine.is_damaged => {}
+            ConsoleLine::KernelTrouble(kind) => {
+                if kind == IncidentKind::OutOfMemory {
+                    machine.boot.last_memory_kill = Some(now);
+                    if now < machine.pressed_until {
+                        return;
+                    }
+                }
+                self.add(Incident::new(now, name, kind, &shortened(message)));
+            }
+            ConsoleLine::UnitExited {
+                unit,
+                status,
+                is_main,
+            } => {
+                if machine.boot.known_units.len() < ENTRIES_MAX {
+                    machine.boot.known_units.insert(unit.to_owned());
+                }
+                let origin = if !is_main {
+                    ExitOrigin::ControlProcess
+                } else if machine.boot.timed_out.remove(unit) {
+                    ExitOrigin::Watchdog
+                } else {
+                    ExitOrigin::MainProcess
+                };
+                self.exited(now, name, unit, status, origin);
+            }
+            ConsoleLine::UnitStopped(unit) => {
+                machine.boot.killed.remove(stem(unit));
+                machine.boot.stopping.remove(stem(unit));
+                machine.startups.note_restart(now, unit);
+                machine.crashes.note_end(now, unit);
+            }
+            ConsoleLine::ProcessCrashed(report) => {
+                let was_killed = report
+                    .unit
+                    .is_some_and(|unit| machine.boot.killed.contains(stem(unit)));
+                if !was_killed && !machine.is_excused(now) && self.pending.len() < ENTRIES_MAX {
+                    machine.crashes.last_report = Some(now);
+                    let previous_end = machine.crashes.previous_end(report.unit);
+                    self.pending
+                        .push_back(PendingExit::of(now, name, report, previous_end));
+                }
+            }
+            ConsoleLine::WatchdogTimeout(unit) if machine.boot.timed_out.len() < ENTRIES_MAX => {
+                machine.boot.last_watchdog = Some(now);
+                machine.boot.timed_out.insert(unit.to_owned());
+            }
+            ConsoleLine::Output(process) => {
+                let began = machine.boot.push_journal(now, process, message);
+                let matched = find_match(&self.expected_crashes, line, message).and(Some(message));
+                machine
+                    .crashes
+                    .note_line(now, process, Some(began), matched);
+                self.check_panic(
+                    now,
+                    name,
+                    process.split('[').next().unwrap_or(process),
+                    message,
+                );
+            }
+            ConsoleLine::WatchdogTimeout(_) | ConsoleLine::Other => {}
+        }
+    }
+
+    fn check_line(
+        &mut self,
+        now: Duration,
+        machine: &str,
+        service: Option<&str>,
+        line: &str,
+        message: &str,
+    ) {
+        if let Some(pattern) = find_match(&self.forbidden, line, message) {
+            let pattern = quoted(pattern).to_string();
+            self.add(Incident {
+                service: service.map(str::to_owned),
+                lines: vec![shortened(line)],
+                ..Incident::new(now, machine, IncidentKind::ForbiddenLog, &pattern)
+            });
+        }
+    }
+
+    /// Lists a panic. If its service then crashes, that incident replaces this one.
+    fn check_panic(&mut self, now: Duration, name: &str, service: &str, line: &str) {
+        if is_panic(line)
+            && self
+                .machines
+                .get(name)
+                .is_some_and(|machine| !machine.is_excused(now))
+        {
+            self.add(Incident {
+                service: Some(shortened(service)),
+                lines: vec![shortened(line)],
+                ..Incident::new(now, name, IncidentKind::Panic, "panic")
+            });
+        }
+    }
+
+    fn exited(
+        &mut self,
+        at: Duration,
+        name: &str,
+        service: &str,
+        status: ExitStatus,
+        origin: ExitOrigin,
+    ) {
+        let Some(machine) = self.machines.get_mut(name) else {
+            return;
+        };
+        if let Some(signal @ 1..32) = signal_of(status) {
+            machine.boot.last_signals.insert(signal, at);
+        }
+        let previous_end = machine.crashes.previous_end(Some(service));
+        let stop = machine.boot.stopping.get(stem(service));
+        let stage = if machine.boot.is_shutting_down
+            || stop.is_some_and(|stop| at < *stop + KILL_AFTERMATH)
+        {
+            Stage::Stopping
+        } else {
+            machine.startups.stage(at, service)
+        };
+        if !matches!(origin, ExitOrigin::ControlProcess) {
+            machine.startups.note_restart(at, service);
+            machine.crashes.note_end(at, service);
+        }
+        // A parent may see its child die, and end in any way just before its own signal arrives.
+        let was_target = machine.boot.killed.remove(stem(service));
+        let was_killed = (was_target || signal_of(status) == Some(SIGKILL))
+            && machine
+                .boot
+                .last_kill
+                .is_some_and(|kill| at < kill + KILL_AFTERMATH);
+        let is_main = !matches!(origin, ExitOrigin::ControlProcess);
+        // A unit whose start fails in `ExecStartPre`, or before it forks, has no main process.
+        let has_failed = !status.success() && (is_main || stage == Stage::Starting);
+        if has_failed && !was_killed && machine.failed_ends.len() < ENTRIES_MAX {
+            *machine.failed_ends.entry(service.to_owned()).or_default() += 1;
+        }
+        let is_explained = was_killed || machine.is_excused(at);
+        if !is_explained && self.pending.len() < ENTRIES_MAX {
+            let (machine, service) = (name.to_owned(), service.to_owned());
+            self.pending.push_back(PendingExit {
+                machine,
+                service,
+                at,
+                status,
+                origin,
+                previous_end,
+                stage,
+            });
+        }
+    }
+
+    pub(super) fn add(&mut self, mut new: Incident) {
+        // Crashes that still wait for their lines came before this trouble.
+        if self.log.is_trouble(&new) {
+            self.settle_crashes(Duration::MAX);
+        }
+        // The lab knows no ports of a script's services, and may not see them start again.
+        if new.is_provisional && !new.is_excused && self.log.phase != Phase::Script {
+            let service = new.service.as_deref().unwrap_or_default();
+            self.machine(&new.machine)
+                .startups
+                .hold(service, new.clone());
+            new.kind = IncidentKind::Exit;
+            new.status += " at its start";
+        }
+        self.log.add(new);
+    }
+}
+
+/// `message` is `line` without the journal's prefix, so that `^` works on all machines.
+fn find_match<'p>(patterns: &'p [LogPattern], line: &str, message: &str) -> Option<&'p LogPattern> {
+    patterns
+        .iter()
+        .find(|pattern| pattern.is_match(message) || line != message && pattern.is_match(line))
+}
