@@ -63,7 +63,7 @@ fn a_failure_hides_no_other_test() {
         assert!(told.contains(line), "{line:?} in {told}");
     }
     let summary = told.split("\n\n").last().unwrap();
-    let verdicts = ["passed", "unknown", "failed"].map(|word| summary.find(word).unwrap());
+    let verdicts = ["s  passed", "s  unknown", "s  failed"].map(|word| summary.find(word).unwrap());
     assert!(verdicts.is_sorted(), "{summary}");
     let junit = fs::read_to_string(folder.path().join("junit.xml")).unwrap();
     for part in [
