@@ -34,7 +34,7 @@ pub struct Coverage {
     #[serde(skip)]
     storage_hits: Vec<StorageHit>,
     /// The reason why a required kind tested nothing, although it happened.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) untested: Option<String>,
     /// The last reason why a fault of each kind failed or was skipped.
     #[serde(skip)]
@@ -161,6 +161,7 @@ impl Coverage {
         self.expect_faults(&[], &other.left_out);
         self.system.add(other.system.clone());
         self.losses.add(&other.losses);
+        self.untested = self.untested.take().or(other.untested.clone());
         for FaultCount { kind, targets } in &other.faults {
             add_counts(self.targets(*kind), targets.clone());
         }
@@ -173,15 +174,6 @@ impl Coverage {
             );
             sum.unsupported |= count.unsupported;
         }
-    }
-
-    /// Returns clauses for a hunt's verdict line about what no episode hit or saw.
-    pub fn remarks(&self) -> Vec<String> {
-        let mut remarks = self.system.remarks();
-        if self.system.lacks_failover() {
-            remarks.push("no failover was seen".to_owned());
-        }
-        remarks
     }
 
     /// Returns all that a run, or the sum of a hunt's episodes, has left untested.
@@ -264,20 +256,6 @@ impl Coverage {
             .map(|count| count.kind)
             .filter(|kind| !self.system.has_discounted(*kind))
             .collect()
-    }
-
-    pub(crate) fn describe_missing_faults(&self) -> Option<String> {
-        let missing = self.missing_faults();
-        if !missing.is_empty() {
-            let missing = missing
-                .iter()
-                .map(|kind| match self.fault_errors.get(kind) {
-                    Some(error) => format!("{kind} (last error: {error})"),
-                    None => kind.to_string(),
-                });
-            return Some(format!("these faults never happened: {}", listed(missing)));
-        }
-        None
     }
 
     /// Returns the operations that the client supports and that never succeeded.

@@ -2,7 +2,7 @@
 //! of the writes that the level permits. Real time orders nothing here, since last-writer-wins may
 //! follow wrong clocks. A write of unknown outcome may take effect at any time, or never.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use mvm_check_core::{
     checkers::{DataModel, Level, Settings},
@@ -30,7 +30,7 @@ impl Durability {
     pub(crate) fn of(settings: &Settings, operations: &[Operation], finals_from: u64) -> Self {
         use DataModel::{Append, Bank, Counter, Kv, Register, RwRegister, Set};
         let mut result = Durability::default();
-        let mut keys = BTreeMap::<&Value, (Vec<Access<'_>>, Vec<&Operation>)>::new();
+        let mut keys = HashMap::<&Value, (Vec<Access<'_>>, Vec<&Operation>)>::new();
         for read in final_reads(operations, finals_from) {
             let (finals, _) = keys.entry(read.key).or_default();
             if !finals.iter().any(|other| is_same(other.value, read.value)) {
@@ -39,11 +39,13 @@ impl Durability {
         }
         for operation in operations.iter().filter(|one| one.outcome != Outcome::Fail) {
             let accesses = reads(operation).into_iter().chain(writes(operation));
-            for key in BTreeSet::from_iter(accesses.map(|access| access.key)) {
+            for key in HashSet::<_>::from_iter(accesses.map(|access| access.key)) {
                 keys.entry(key).and_modify(|(_, all)| all.push(operation));
             }
         }
-        for (finals, of_key) in keys.values() {
+        let mut keys = Vec::from_iter(keys.into_values());
+        keys.sort_by_key(|(finals, _)| finals[0].operation.called);
+        for (finals, of_key) in &keys {
             match settings.model {
                 Bank => result.compare_balances(finals, operations),
                 Append | Counter | Kv | Register | RwRegister | Set => {
@@ -66,7 +68,7 @@ impl Durability {
         let names = missed
             .iter()
             .map(|writes| writes.iter().map(name).collect());
-        let names: Vec<BTreeSet<_>> = names.collect();
+        let names: Vec<HashSet<_>> = names.collect();
         // Collections may differ in writes of unknown outcome, which replace nothing.
         let other = match settings.model {
             DataModel::Append | DataModel::Set | DataModel::Counter => {

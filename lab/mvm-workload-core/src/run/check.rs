@@ -113,14 +113,11 @@ async fn examine(
         if !state.is_decided() {
             evidence.extend(shortcomings(spec, state, record, &checked));
         }
-    } else {
-        let why = "the final reads failed, so data may have been lost";
-        if ending == Ending::Complete {
-            evidence.push(Evidence::new(Code::Unchecked, why));
-        }
-        if !state.has_read_all() {
-            checked = HistoryVerdict::unknown(why.to_owned()).into();
-        }
+    } else if ending == Ending::Complete {
+        evidence.push(Evidence::new(
+            Code::Unchecked,
+            "the final reads are incomplete",
+        ));
     }
     (checked, evidence)
 }

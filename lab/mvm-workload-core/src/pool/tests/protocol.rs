@@ -160,7 +160,7 @@ async fn a_completion_names_only_a_known_server() {
 async fn a_result_under_another_key_is_no_violation() {
     let client = REGISTER.replace(r#"answer["value"]"#, r#"answer["result"]"#);
     let (state, _) = work("register", &client, |state| state.checker.has_violation()).await;
-    let broken = state.broken.unwrap();
+    let broken = state.broken.unwrap().message;
     assert!(
         broken.contains(r#""result", and without "value""#),
         "{broken}"
@@ -194,7 +194,7 @@ async fn an_operation_is_unsupported_only_for_the_client_that_says_so() {
         PortState::Open,
         async |pool| {
             pool.until(has_worked).await;
-            let why = pool.state().missing_operation().unwrap();
+            let why = pool.state().missing_traffic().unwrap();
             assert!(why.ends_with("does not support write"), "{why}");
         },
     )
