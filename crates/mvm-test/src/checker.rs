@@ -11,6 +11,7 @@ use mvm_check_core::{
     operations::{self, FailedCas, Keys, ReadOptions},
 };
 use mvm_text::{duration, quoted};
+use mvm_verdict::{Code, Evidence};
 use serde_json::Value as Json;
 
 use crate::{
@@ -92,10 +93,11 @@ impl Checker {
     /// [`ErrorKind::Unknown`] if that is undecided, or as for [`analyze`](Self::analyze).
     pub fn check(&self, history: impl Read) -> Result {
         let analysis = self.analyze(history)?;
+        let error = |kind, code| Error::new(kind, Evidence::new(code, analysis.to_string()));
         match analysis.validity() {
             Validity::Valid => Ok(()),
-            Validity::Invalid => Err(Error::new(ErrorKind::SafetyViolation, analysis)),
-            Validity::Unknown => Err(Error::unknown(analysis)),
+            Validity::Invalid => Err(error(ErrorKind::SafetyViolation, Code::Anomaly)),
+            Validity::Unknown => Err(error(ErrorKind::Unknown, Code::Unchecked)),
         }
     }
 

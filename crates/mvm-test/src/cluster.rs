@@ -4,16 +4,19 @@ use std::{collections::BTreeSet, fmt, path::Path};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
-use mvm_lab_core::{checkpoint::WallClock, network, scenario::Run};
-use mvm_text::{listed, quoted};
-use mvm_workload_core::{
-    record::{Record, ViolationKind},
-    spec::Spec,
+use mvm_lab_core::{
+    checkpoint::WallClock,
+    network,
+    scenario::{Outcome, Run},
 };
+use mvm_suite::Guards;
+use mvm_text::{listed, quoted};
+use mvm_verdict::{Code, Evidence};
+use mvm_workload_core::spec::Spec;
 use parking_lot::Mutex;
 
 use crate::{
-    error::{Error, ErrorKind, Result, TestResult, to_failure},
+    error::{Error, Result, TestResult, to_failure},
     fault::{Fault, FaultId},
     machine::Machine,
 };
@@ -31,8 +34,7 @@ pub struct Cluster {
 struct ClusterState {
     /// The topology's workload, until it starts.
     workload: Option<Spec>,
-    /// The reason why the workload has shown nothing so far.
-    workload_doubt: Option<Error>,
+    guards: Guards,
     checkpoints: BTreeSet<String>,
 }
 
@@ -103,11 +105,13 @@ impl Cluster {
     ///
     /// A test may expect [`ErrorKind::SafetyViolation`] or [`ErrorKind::LivenessViolation`]. After
     /// any other error, or if the future is dropped, the test cannot pass.
+    ///
+    /// [`ErrorKind::SafetyViolation`]: crate::ErrorKind::SafetyViolation
+    /// [`ErrorKind::LivenessViolation`]: crate::ErrorKind::LivenessViolation
     pub async fn run_workload(&self) -> Result {
         let result = run_workload(self).await;
-        let error = result.clone().err();
-        self.state.lock().workload_doubt = error.filter(|error| error.kind() == ErrorKind::Unknown);
-        result
+        self.state.lock().guards.note_workload_end();
+        result.map_err(|error| Error::of_workload(&self.run, error))
     }
 
     /// Runs a part of the test. The log and the report have its name, outcome and duration.
@@ -155,6 +159,7 @@ impl Cluster {
                 "this run has taken no checkpoint {name}"
             )));
         }
+        self.state.lock().guards.note_machines(&self.run);
         let result = self.run.lab.restore(name, WallClock::Now).await;
         result.map_err(Error::from_lab)
     }
@@ -179,29 +184,21 @@ impl Cluster {
         self.run.network().seed().0
     }
 
-    pub(crate) fn new(run: &Run, workload: Option<Spec>) -> Self {
-        let workload_doubt = workload.as_ref().map(|_| {
-            Error::unknown(
-                "the test did not run the topology's workload to its end; \
-                 call Cluster::run_workload, or Topology::without_workload",
-            )
-        });
+    pub(crate) fn new(run: &Run, workload: Option<Spec>, guards: Guards) -> Self {
         Self {
             run: run.clone(),
             machines: run.lab.machines().map(Machine::new).collect(),
             routers: run.lab.routers().map(Machine::new).collect(),
             state: Mutex::new(ClusterState {
                 workload,
-                workload_doubt,
+                guards,
                 checkpoints: BTreeSet::new(),
             }),
         }
     }
 
-    /// Fails if a workload or a fault that the test asked for has not happened.
-    pub(crate) fn check_complete(&self) -> Result {
-        check_damage(&self.run)?;
-        self.state.lock().workload_doubt.clone().map_or(Ok(()), Err)
+    pub(crate) fn report_gaps(&self) {
+        self.state.lock().guards.report_gaps(&self.run);
     }
 
     fn all(&self) -> impl Iterator<Item = &Machine> {
@@ -218,18 +215,6 @@ impl fmt::Debug for Cluster {
     }
 }
 
-/// Fails if damage to the files of a machine that was off has not happened.
-pub(crate) fn check_damage(run: &Run) -> Result {
-    let mut machines = run.lab.machines().chain(run.lab.routers());
-    match machines.find(|machine| machine.has_unapplied_damage()) {
-        Some(machine) => Err(Error::unknown(format!(
-            "the files of {} were never damaged, because it did not start with that fault in force",
-            machine.name()
-        ))),
-        None => Ok(()),
-    }
-}
-
 // The lab's futures below are large, and an unoptimised test copies a future on the stack at each
 // level that awaits it. Without boxes, they overflow the stack of a test's thread.
 
@@ -242,27 +227,25 @@ async fn start_if_off(machine: &Machine) -> Result {
 }
 
 #[boxed]
-async fn run_workload(cluster: &Cluster) -> Result {
+async fn run_workload(cluster: &Cluster) -> Outcome {
     let workload = cluster.state.lock().workload.take();
-    let workload = workload.ok_or_else(|| {
-        Error::unknown("could not run the workload: the topology has none, or it has already run")
-    })?;
-    mvm_workload_core::try_client(&workload)
-        .await
-        .map_err(Error::unknown)?;
-    let Err(failure) = mvm_workload_core::run(&cluster.run, &workload).await else {
-        return Ok(());
+    let obstacle = match workload {
+        Some(workload) => match mvm_workload_core::try_client(&workload).await {
+            Ok(_) => {
+                return mvm_workload_core::run(&cluster.run, &workload)
+                    .await
+                    .map(drop);
+            }
+            Err(why) => Evidence::new(Code::ClientError, why),
+        },
+        None => Evidence::new(
+            Code::TestError,
+            "could not run the workload: the topology has none, or it has already run",
+        ),
     };
-    let record = Record::read(cluster.run_dir()).ok();
-    let kind = match record.and_then(|record| record.broken) {
-        Some(ViolationKind::Safety | ViolationKind::Property) => ErrorKind::SafetyViolation,
-        Some(ViolationKind::Liveness) => ErrorKind::LivenessViolation,
-        Some(ViolationKind::Crash | ViolationKind::Exit | ViolationKind::ForbiddenLog) => {
-            ErrorKind::Failed
-        }
-        None => ErrorKind::Unknown,
-    };
-    Err(Error::new(kind, failure))
+    // It counts even if the test ignores the error.
+    cluster.run.report(obstacle);
+    cluster.run.raise()
 }
 
 /// A running packet capture; see [`Cluster::capture`].

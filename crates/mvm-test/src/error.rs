@@ -1,23 +1,25 @@
-//! Errors, and their conversion from and to the lab's verdicts.
+//! Errors, and their conversion from and to the lab's evidence.
 
 use std::{error::Error as StdError, fmt};
 
-use mvm_lab_core::scenario::Failure;
-use mvm_verdict::Verdict;
+use mvm_lab_core::scenario::{Failure, Run};
+use mvm_verdict::{Code, Evidence, Verdict};
+use mvm_workload_core::record::ViolationKind;
 
 /// The result of this crate's functions.
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
 /// The result of a test or a step, in which `?` accepts any error.
 ///
-/// An [`Error`] decides the verdict by its [`ErrorKind`]. Any other error means `failed`.
+/// An [`Error`] counts as its [`ErrorKind`] says, and any other error as a failed check. A lack of
+/// memory or of the host's CPUs may excuse a failure; see `docs/verdicts.md`.
 pub type TestResult<T = ()> = Result<T, Box<dyn StdError + Send + Sync>>;
 
 /// An error of the system under test, the test or the lab. The wording of its message may change.
 #[derive(Clone)]
 pub struct Error {
     kind: ErrorKind,
-    message: String,
+    evidence: Box<Evidence>,
 }
 
 /// The meaning of an [`Error`] for the system under test.
@@ -44,49 +46,68 @@ impl Error {
         self.kind
     }
 
-    pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
-        let message = message.to_string();
-        Self { kind, message }
+    pub(crate) fn new(kind: ErrorKind, evidence: Evidence) -> Self {
+        let evidence = Box::new(evidence);
+        Self { kind, evidence }
     }
 
+    /// Creates an error for a mistake in the test.
     pub(crate) fn unknown(message: impl fmt::Display) -> Self {
-        Self::new(ErrorKind::Unknown, message)
+        Self::from_lab(Evidence::new(Code::TestError, message.to_string()))
     }
 
     /// This is no `From` implementation, which would be public.
     pub(crate) fn from_lab(error: impl Into<Failure>) -> Self {
-        let failure: Failure = error.into();
-        let (verdict, message) = (failure.conclusion().verdict(), failure.message);
-        if verdict == Verdict::Failed {
-            Self::new(ErrorKind::Failed, message)
+        let evidence: Evidence = error.into();
+        if evidence.code.is_harm() && evidence.doubts.is_empty() {
+            Self::new(ErrorKind::Failed, evidence)
         } else {
-            Self::unknown(message)
+            Self::new(ErrorKind::Unknown, evidence)
         }
+    }
+
+    /// Converts the error of a workload, whose kind follows its verdict.
+    pub(crate) fn of_workload(run: &Run, evidence: Evidence) -> Self {
+        let kind = match ViolationKind::of(&evidence) {
+            _ if run.verdict_of(&evidence) != Verdict::Failed => ErrorKind::Unknown,
+            Some(ViolationKind::Safety | ViolationKind::Property) => ErrorKind::SafetyViolation,
+            Some(ViolationKind::Liveness) => ErrorKind::LivenessViolation,
+            Some(ViolationKind::Crash | ViolationKind::Exit | ViolationKind::ForbiddenLog)
+            | None => ErrorKind::Failed,
+        };
+        Self::new(kind, evidence)
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.message)
+        fmt::Display::fmt(&self.evidence, formatter)
     }
 }
 
 /// Prints the message unescaped, so that `unwrap` shows a finding of several lines readably.
 impl fmt::Debug for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.message)
+        fmt::Display::fmt(&self.evidence, formatter)
     }
 }
 
 impl StdError for Error {}
 
-/// Returns the verdict and message for the error of a test, including its causes.
+/// Returns the evidence in the error of a test, with the messages of all its causes.
 pub(crate) fn to_failure(error: &(dyn StdError + 'static)) -> Failure {
     let causes = || std::iter::successors(Some(error), |&error| error.source());
-    let mut failure = Failure::broken(Vec::from_iter(causes().map(ToString::to_string)).join(": "));
-    let own = causes().find_map(|cause| cause.downcast_ref::<Error>());
-    if own.is_some_and(|own| own.kind == ErrorKind::Unknown) {
-        failure.code = mvm_verdict::Code::TestError;
+    // The evidence shows its doubts itself.
+    let messages = causes().map(|cause| match cause.downcast_ref::<Error>() {
+        Some(own) => own.evidence.message.clone(),
+        None => cause.to_string(),
+    });
+    let message = Vec::from_iter(messages).join(": ");
+    match causes().find_map(|cause| cause.downcast_ref::<Error>()) {
+        Some(own) => Evidence {
+            message,
+            ..(*own.evidence).clone()
+        },
+        None => Evidence::broken(message),
     }
-    failure
 }

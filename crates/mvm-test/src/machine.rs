@@ -11,6 +11,7 @@ use mvm_lab_core::{
     AgentError, ExitStatus, Forward, machine::Machine as LabMachine, wait::ProbeResult,
 };
 use mvm_text::{duration::show, quoted};
+use mvm_verdict::{Code, Evidence};
 
 use crate::error::{Error, ErrorKind, Result};
 
@@ -107,11 +108,12 @@ impl Machine {
         let subject = format!("command {} on {}", quoted(command), self.name());
         if output.status == ExitStatus::TimedOut {
             let message = format!("{subject} did not end within {}", show(timeout));
-            return Err(Error::new(ErrorKind::Failed, message));
+            let evidence = Evidence::new(Code::Timeout, message).after_waiting(timeout);
+            return Err(Error::from_lab(evidence.on(self.name())));
         }
         if output.stdout_truncated || output.stderr_truncated {
             let message = format!("{subject} wrote too much output; redirect it to a file");
-            return Err(Error::unknown(message));
+            return Err(self.error(Code::TestError, message));
         }
         Ok(Output(output))
     }
@@ -208,19 +210,28 @@ impl Machine {
             code if (code == Some(0)) != must_succeed => ErrorKind::Failed,
             _ => return Ok(String::from_utf8_lossy(output.stdout()).into_owned()),
         };
-        Err(Error::new(
-            kind,
-            self.inner.command_error(command, &output.0),
-        ))
+        let message = self.inner.command_error(command, &output.0).to_string();
+        if kind == ErrorKind::Unknown {
+            return Err(self.error(Code::TestError, message));
+        }
+        let shortage = self
+            .inner
+            .shortage_in(&String::from_utf8_lossy(output.stderr()));
+        let evidence = Evidence::broken(message).on(self.name());
+        Err(Error::new(kind, evidence.with_doubts(shortage)))
+    }
+
+    fn error(&self, code: Code, message: impl fmt::Display) -> Error {
+        Error::from_lab(Evidence::new(code, message.to_string()).on(self.name()))
     }
 
     fn file_error(&self, verb: &str, path: &str, error: AgentError) -> Error {
-        let kind = match error {
-            AgentError::Guest { .. } => ErrorKind::Failed,
-            _ => ErrorKind::Unknown,
+        let code = match error {
+            AgentError::Guest { .. } => Code::Assertion,
+            _ => Code::LabError,
         };
         let (path, name) = (quoted(path), self.name());
-        Error::new(kind, format!("could not {verb} {path} on {name}: {error}"))
+        self.error(code, format!("could not {verb} {path} on {name}: {error}"))
     }
 }
 

@@ -1,22 +1,14 @@
 //! The functions that run a test to its verdict.
 
-use std::sync::Arc;
-
-use mvm_lab_core::{
-    container_test,
-    scenario::{Failure, Outcome, Run, Scenario},
-};
-use mvm_script::ScriptTest;
+use mvm_lab_core::scenario::Run;
+use mvm_script::ScriptError;
+use mvm_suite::{Guards, LoadError, Test, TestBody, Wanted, workload_of};
 use mvm_text::duration::show;
-use mvm_topology::Definition;
-use mvm_workload_core::{
-    ScriptWorkload,
-    spec::{Request, Spec},
-};
+use mvm_verdict::{Code, Evidence};
 
 use crate::{
-    cluster::{Cluster, check_damage},
-    error::{Error, Result, TestResult, to_failure},
+    cluster::Cluster,
+    error::{TestResult, to_failure},
     topology::Topology,
 };
 
@@ -26,8 +18,8 @@ use crate::{
 /// Several tests may run at the same time. The [crate's documentation](crate) has an example.
 ///
 /// The closure takes the place of the topology's script, and has its time limit, `script.timeout`
-/// (an hour by default). If the topology has a workload, the closure must call
-/// [`Cluster::run_workload`].
+/// (an hour by default). It must use a machine, and call [`Cluster::run_workload`] if the topology
+/// has a workload.
 ///
 /// # Panics
 ///
@@ -42,11 +34,12 @@ pub fn test_cluster(topology: impl Into<Topology>, test: impl AsyncFnOnce(&Clust
     for container in machines.filter_map(|machine| machine.container.as_mut()) {
         container.lacks_shared_folder = false;
     }
-    let workload = or_panic(workload_spec(&definition, &request));
+    let workload = or_panic(workload_of(&definition.topology, &request));
+    let guards = Guards::new(TestBody::Rust, &definition.topology);
     let timeout = definition.topology.script.timeout;
     mvm_lab_core::test_cluster(definition.topology, async |run| {
         note_warnings(run, &definition.warnings);
-        let cluster = Cluster::new(run, workload);
+        let cluster = Cluster::new(run, workload, guards);
         // The future may be large, and each level of the runner would copy it on the stack.
         let test = Box::pin(test(&cluster));
         let began = mvm_clock::Instant::now();
@@ -57,15 +50,16 @@ pub fn test_cluster(topology: impl Into<Topology>, test: impl AsyncFnOnce(&Clust
                 "the test did not end within {} (script.timeout)",
                 show(timeout)
             );
-            return Err(Failure::broken(message));
+            return Err(Evidence::new(Code::Timeout, message).after_waiting(began.elapsed()));
         };
         result.map_err(|error| to_failure(&*error))?;
-        cluster.check_complete().map_err(|error| to_failure(&error))
+        cluster.report_gaps();
+        Ok(())
     });
 }
 
 /// Runs the topology's own test, as `mvm-ci test` does: its Python script, or else its workload, or
-/// else the check that all of its containers become ready.
+/// else the test commands of its containers, or else the check that they all become ready.
 ///
 /// ```no_run
 /// use mvm_test::{Topology, test_topology};
@@ -86,61 +80,24 @@ pub fn test_topology(topology: impl Into<Topology>) {
 fn run_topology(topology: &Topology) {
     let (definition, mut request) = or_panic(topology.load());
     request.test = topology.replay_path().unwrap_or_else(rust_test_name);
-    request.has_script = definition.script.is_file() || definition.topology.script.path.is_some();
-    let workload = or_panic(workload_spec(&definition, &request));
-    let scripted = (request.has_script && workload.is_some()).then(|| {
-        Arc::new(ScriptWorkload::new(
-            definition.topology.clone(),
-            request.clone(),
-        ))
-    });
-    let scenario = if request.has_script {
-        let script = or_panic(ScriptTest::of(definition.clone()).map_err(Error::unknown));
-        script.scenario_with(scripted.clone().map(|scripted| scripted as _))
-    } else {
-        or_panic(scenario_without_script(
-            definition.clone(),
-            workload.clone(),
-        ))
+    let warnings = definition.warnings.clone();
+    let names_script = definition.topology.script.path.is_some();
+    let reread = |selection: &_| topology.load_commands(selection);
+    let test = match Test::load(definition, request, Wanted::Any, &reread) {
+        Err(LoadError::Script(ScriptError::NoScript { .. })) if !names_script => {
+            panic!("the topology has no script and no workload; add one, or use test_cluster")
+        }
+        test => or_panic(test),
     };
-    mvm_lab_core::test_cluster(scenario.topology, async |run| {
-        note_warnings(run, &definition.warnings);
-        if let Some(workload) = &workload {
-            let warning = mvm_workload_core::try_client(workload).await;
-            note_warnings(run, warning.or_else(|reason| unknown(&reason))?.as_slice());
+    mvm_lab_core::test_cluster(test.scenario.topology, async |run| {
+        note_warnings(run, &warnings);
+        if let Some(workload) = &test.workload {
+            let tried = mvm_workload_core::try_client(workload).await;
+            let warning = tried.map_err(|why| Evidence::new(Code::ClientError, why))?;
+            note_warnings(run, warning.as_slice());
         }
-        (scenario.run)(run).await?;
-        if scripted.is_some_and(|scripted| !scripted.has_verdict()) {
-            return unknown(
-                "the script did not run the topology's workload to a verdict; \
-                 call workload.run() in it, or Topology::without_workload",
-            );
-        }
-        check_damage(run).map_err(|error| to_failure(&error))
+        (test.scenario.run)(run).await
     });
-}
-
-fn scenario_without_script(test: Definition, workload: Option<Spec>) -> Result<Scenario> {
-    if let Some(workload) = workload {
-        return Ok(mvm_workload_core::scenario(
-            workload,
-            test.name,
-            test.topology,
-        ));
-    }
-    let mut machines = test.topology.machines.iter();
-    if machines.all(|machine| machine.container.is_some() || machine.is_nat_router()) {
-        return Ok(container_test::scenario(test.name, test.topology, None));
-    }
-    Err(Error::unknown(
-        "the topology has no script and no workload; add one, or use test_cluster",
-    ))
-}
-
-fn workload_spec(test: &Definition, request: &Request) -> Result<Option<Spec>> {
-    let workload = test.topology.workload.as_ref();
-    let spec = workload.map(|_| Spec::new(&test.topology, request.clone()));
-    spec.transpose().map_err(Error::unknown)
 }
 
 /// Stands for the test's path in the run's record, so that `mvm-ci replay` asks for `--test` rather
@@ -156,12 +113,8 @@ fn note_warnings(run: &Run, warnings: &[String]) {
     }
 }
 
-fn unknown<T>(reason: &str) -> Outcome<T> {
-    Err(to_failure(&Error::unknown(reason)))
-}
-
 #[track_caller]
-fn or_panic<T>(result: Result<T>) -> T {
+fn or_panic<T>(result: Result<T, impl std::fmt::Display>) -> T {
     match result {
         Ok(value) => value,
         Err(error) => panic!("{error}"),

@@ -166,6 +166,21 @@ impl Topology {
         Ok((test, request))
     }
 
+    /// Reads it again, for a selection whose workload is test commands.
+    pub(crate) fn load_commands(&self, selection: &Selection) -> Result<Definition> {
+        let topology = if self.skips_workload {
+            self.clone()
+        } else if self.replay_path().is_some() {
+            Self {
+                selection: selection.clone(),
+                ..self.clone()
+            }
+        } else {
+            self.clone().set("workload.kind", "commands")
+        };
+        Ok(topology.load()?.0)
+    }
+
     /// Returns the path from which `mvm-ci replay` would read the same topology, if there is one.
     pub(crate) fn replay_path(&self) -> Option<String> {
         let path = self.path.as_ref().filter(|_| self.edits.is_empty())?;

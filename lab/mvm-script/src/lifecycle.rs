@@ -9,11 +9,11 @@ use mvm_clock::Instant;
 use mvm_lab_core::{machine::Machine, wait::POLL_INTERVAL};
 use mvm_text::{listed, quoted};
 use mvm_topology::dependencies;
-use mvm_verdict::Evidence;
+use mvm_verdict::{Code, Evidence};
 use serde_json::Value;
 
 use crate::{
-    machine::{FAILED_START_GRACE, NOT_STARTED, ScriptMachine},
+    machine::{FAILED_START_GRACE, ScriptMachine},
     session::ScriptSession,
     wire::{RequestError, RequestResult},
 };
@@ -47,7 +47,7 @@ impl ScriptSession<'_> {
                     "stopped waiting on {}, because another machine is missing: {why}",
                     machine.inner.name()
                 );
-                return Evidence::new(NOT_STARTED, message).on(other).into();
+                return Evidence::new(Code::NotStarted, message).on(other).into();
             }
             mvm_clock::sleep(POLL_INTERVAL).await;
         }

@@ -17,7 +17,6 @@ use mvm_lab_core::{
     wait::ProbeResult,
 };
 use mvm_machine_core::qmp::QmpEvent;
-use mvm_verdict::Code;
 use parking_lot::Mutex as SyncMutex;
 use serde_json::Value;
 use tokio::sync::{Mutex, OwnedMutexGuard, broadcast, watch};
@@ -32,9 +31,6 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which requests to other machines continue after a machine has failed to start. The
 /// script may expect the failure, and check that machine next.
 pub(crate) const FAILED_START_GRACE: Duration = Duration::from_secs(15);
-
-/// The code for a machine whose start in the background has failed.
-pub(crate) const NOT_STARTED: Code = Code::MachineLost;
 
 /// Held while a machine starts or stops.
 pub(crate) type LifecycleGuard = OwnedMutexGuard<()>;

@@ -39,7 +39,6 @@ use tokio::{
 use crate::{
     connection::{self, Answer},
     driver,
-    machine::NOT_STARTED,
     preparation::{Preparation, ScriptAttempt},
     session::{ScriptResult, ScriptSession},
     wire::PreparationMode,
@@ -272,7 +271,7 @@ fn with_start_error(failure: Failure, error: Option<MachineError>) -> Failure {
     let machine = Evidence::from(error).machine;
     failure.with_doubts([Evidence {
         machine,
-        ..Evidence::new(NOT_STARTED, message)
+        ..Evidence::new(Code::NotStarted, message)
     }])
 }
 

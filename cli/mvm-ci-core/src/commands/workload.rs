@@ -1,4 +1,4 @@
-//! Loads tests that may have a workload, and runs the built-in clients.
+//! Reads tests for the loader of `mvm-suite`, and runs the built-in clients.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,21 +7,14 @@ use std::{
     sync::Arc,
 };
 
-use mvm_lab_core::{
-    container::images,
-    container_test,
-    scenario::{Failure, Scenario, Steps},
-};
-use mvm_script::{ScriptTest, Workload};
+use mvm_lab_core::{container::images, scenario::Scenario};
 use mvm_selftest::bring_program;
+use mvm_suite::{LoadError, Wanted};
 use mvm_text::listed;
-use mvm_topology::{Definition, Selection, WorkloadKind};
-use mvm_verdict::Verdict;
+use mvm_topology::{Definition, Selection};
 use mvm_workload_core::{
-    ScriptWorkload, clients,
-    hunt::EPISODE,
-    record::{HISTORY_FILE, RECORD_FILE},
-    spec::{Request, Source, Spec, SpecError},
+    clients,
+    spec::{Request, Spec, SpecError},
 };
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -53,39 +46,15 @@ impl From<NoWorkload> for CommandError {
     }
 }
 
-/// Keeps a script from passing without the workload that flags ask for.
-fn requiring_workload(mut scenario: Scenario) -> Scenario {
-    let script = scenario.run;
-    scenario.run = Box::new(move |run| {
-        let steps = script(run);
-        Box::pin(async move {
-            steps.await?;
-            [HISTORY_FILE, RECORD_FILE]
-                .iter()
-                .any(|file| run.folder.path().join(file).exists())
-                .then_some(())
-                .ok_or_else(|| {
-                    Failure::of_released(Verdict::Unknown, 
-                        "the flags ask for a workload, but the script did not call `workload.run()`"
-                            .to_owned())
-                })
-        })
-    });
-    scenario
-}
-
-/// Returns the steps of a test that may not be needed, so an error shows only when they run.
-fn steps_of(test: CommandResult<Test>) -> Steps {
-    let scenario = test
-        .map(|test| test.scenario)
-        .map_err(|error| error.to_string());
-    Box::new(move |run| match &scenario {
-        Ok(scenario) => (scenario.run)(run),
-        Err(message) => Box::pin(std::future::ready(Err(Failure::of_released(
-            Verdict::Unknown,
-            message.clone(),
-        )))),
-    })
+impl From<LoadError<CommandError>> for CommandError {
+    fn from(error: LoadError<CommandError>) -> Self {
+        match error {
+            LoadError::Read(error) => error,
+            LoadError::Workload(SpecError::NoWorkload) => NoWorkload.into(),
+            LoadError::Workload(error) => error.into(),
+            LoadError::Script(error) => error.into(),
+        }
+    }
 }
 
 /// A test that can be run.
@@ -116,10 +85,7 @@ impl From<Scenario> for Test {
 }
 
 impl Test {
-    /// Reads the test at a path: a script, which may run the topology's workload; the workload
-    /// alone; or containers with neither. With `needs_workload`, containers with neither run
-    /// their test commands, and any other test without a workload is an error.
-    /// `digests` pins container images.
+    /// Reads the test at a path; see [`mvm_suite::Test::load`]. `digests` pins container images.
     pub(super) fn load(
         path: &Path,
         mut request: Request,
@@ -127,8 +93,12 @@ impl Test {
         digests: &BTreeMap<String, String>,
     ) -> CommandResult<Test> {
         let program = std::env::current_exe().context("could not find this program's own file")?;
-        let mut test = read(path, &request.selection)?;
-        test.topology.pin_images(digests);
+        let read_pinned = |selection: &Selection| -> CommandResult<Definition> {
+            let mut test = read(path, selection)?;
+            test.topology.pin_images(digests);
+            Ok(test)
+        };
+        let test = read_pinned(&request.selection)?;
         let images = BTreeSet::from_iter(
             test.topology
                 .machines
@@ -144,9 +114,7 @@ impl Test {
                 listed(digests.keys())
             );
         }
-        let (name, topology) = (test.name.clone(), test.topology.clone());
         let compose_inputs = test.compose_inputs.clone();
-        let has_script = test.script.is_file();
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let Selection {
             files, env_files, ..
@@ -162,65 +130,19 @@ impl Test {
                 .filter(|file| file.is_file())
                 .cloned(),
         );
-        let Some(section) = &topology.workload else {
-            let mut machines = topology.machines.iter();
-            let are_containers =
-                machines.all(|machine| machine.container.is_some() || machine.is_nat_router());
-            let is_bare = are_containers && !has_script && topology.script.path.is_none();
-            let mut assumed = request.clone();
-            assumed.kind = Some(WorkloadKind::Commands);
-            assumed.selection.kind = assumed.kind;
-            if needs_workload {
-                return if is_bare && request.kind.is_none() {
-                    Test::load(path, assumed, true, digests)
-                } else {
-                    Err(NoWorkload.into())
-                };
-            }
-            let scenario = if is_bare {
-                let commands = steps_of(Test::load(path, assumed, true, digests));
-                container_test::scenario(name, topology, Some(commands))
-            } else {
-                ScriptTest::of(test)?.scenario()
-            };
-            return Ok(Test {
-                recipe: Some(RunRecipe::of(path, &request)),
-                files,
-                compose_inputs,
-                ..scenario.into()
-            });
-        };
         (request.test, request.program) = (absolute(path).to_string_lossy().into_owned(), program);
-        request.has_script = has_script;
-        if let Source::Hunt(_) = request.source {
-            request.time.get_or_insert(section.time.min(EPISODE));
-        }
-        let recipe = Some(RunRecipe::of(path, &request));
-        let spec = Spec::new(&topology, request.clone())?;
-        let scenario = if request.has_script {
-            let is_asked_for = needs_workload
-                || request.faults.is_some()
-                || request.time.is_some()
-                || request.kind.is_some()
-                || request.selection.consistency.is_some()
-                || request.clients.is_some();
-            let workload: Arc<dyn Workload> =
-                Arc::new(ScriptWorkload::new(topology.clone(), request));
-            let scenario = ScriptTest::of(test)?.scenario_with(Some(workload));
-            if is_asked_for {
-                requiring_workload(scenario)
-            } else {
-                scenario
-            }
+        let wanted = if needs_workload {
+            Wanted::Workload
         } else {
-            mvm_workload_core::scenario(spec.clone(), name, topology)
+            Wanted::Any
         };
+        let test = mvm_suite::Test::load(test, request, wanted, &read_pinned)?;
         Ok(Test {
-            recipe,
+            recipe: Some(RunRecipe::of(path, &test.request)),
             files,
             compose_inputs,
-            workload: Some(spec),
-            ..scenario.into()
+            workload: test.workload,
+            ..test.scenario.into()
         })
     }
 

@@ -33,6 +33,10 @@ fn a_machine_has_commands_files_services_ports_and_checkpoints() {
     );
 }
 
+fn unused_pair() -> Topology {
+    Topology::from(PAIR).set("verdict.allow.nothing-tested", true)
+}
+
 fn require_send<T: Send>(future: T) -> T {
     future
 }
@@ -179,7 +183,7 @@ fn every_fault_is_injected() {
 
 #[test]
 fn a_fault_that_cannot_happen_is_an_error() {
-    test_cluster(PAIR, async |cluster| {
+    test_cluster(unused_pair(), async |cluster| {
         for (fault, part) in [
             (Fault::crash("node1"), "node1"),
             (Fault::pause("node1"), "node1"),
@@ -206,7 +210,13 @@ fn a_fault_that_cannot_happen_is_an_error() {
 
 #[test]
 fn errors_decide_the_verdict() {
-    assert_panics("failed: no leader\nrun it again: ", || {
+    let hasty = Topology::from(PAIR)
+        .set("script.timeout", MOMENT)
+        .set("verdict.allow.host-starved", true);
+    assert_panics("unknown: the test used no machine", || {
+        test_cluster(PAIR, async |_| Ok(()));
+    });
+    assert_panics("failed: no leader\n  [assertion]", || {
         test_cluster(PAIR, async |_| Err("no leader".into()));
     });
     assert_panics("unknown: could not run the workload", || {
@@ -216,23 +226,20 @@ fn errors_decide_the_verdict() {
         });
     });
     assert_panics("unknown: the files of node1 were never damaged", || {
-        test_cluster(PAIR, async |cluster| {
+        test_cluster(unused_pair(), async |cluster| {
             let damage = Fault::corrupt_files("node1", "/etc/hosts", 1);
             cluster.revert(cluster.inject(damage).await?).await?;
             Ok(())
         });
     });
     assert_panics("failed: the test did not end within 10ms", || {
-        let topology = Topology::from(PAIR).set("script.timeout", MOMENT);
+        let topology = hasty.clone();
         test_cluster(topology, async |_| std::future::pending().await);
     });
     assert_panics("failed: the test did not end within 10ms", || {
-        test_cluster(
-            Topology::from(PAIR).set("script.timeout", MOMENT),
-            async |_| {
-                std::thread::sleep(2 * MOMENT);
-                Ok(())
-            },
-        );
+        test_cluster(hasty.clone(), async |_| {
+            std::thread::sleep(2 * MOMENT);
+            Ok(())
+        });
     });
 }

@@ -71,7 +71,8 @@ fn a_script_runs_on_the_changed_topology() -> TestResult {
     let directory = tempfile::tempdir()?;
     let script = directory.path().join("test.py");
     fs::write(&script, "assert len(machines) == 1\n")?;
-    fs::write(directory.path().join("topology.toml"), "[machines.node]")?;
+    let topology = "verdict.allow.nothing-tested = true\n[machines.node]";
+    fs::write(directory.path().join("topology.toml"), topology)?;
     test_topology(directory.path());
     assert_panics("failed: ", || {
         test_topology(Topology::from(directory.path()).set("machines.node.count", 2));

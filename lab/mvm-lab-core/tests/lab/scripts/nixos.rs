@@ -2,10 +2,7 @@
 
 use std::path::Path;
 
-use mvm_lab_core::{
-    event::{Event, StepOutcome},
-    runner::Report,
-};
+use mvm_lab_core::event::{Event, StepOutcome};
 use mvm_script::ScriptTest;
 use mvm_verdict::Verdict;
 
@@ -117,10 +114,8 @@ with network.partitioned([monA], ["local_resolver"]):
     monA.fail("ping -c 1 -W 1 local_resolver")
 "#;
     let result = run_texts("who", topology, script);
-    let Report {
-        verdict, message, ..
-    } = result.report;
-    assert_eq!(verdict, Verdict::Passed, "{message:?}");
+    let report = result.report;
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
 }
 
 /// Disks as tests of ceph, zrepl and mdadm have them.
@@ -153,10 +148,8 @@ for end in [one.crash, one.shutdown]:
     one.succeed("mkdir /mnt", "mount /dev/vdb /mnt", "grep kept /mnt/mark", "head -n 1 /dev/vdc1 | grep too")
 "#;
     let result = run_texts("disks", topology, script);
-    let Report {
-        verdict, message, ..
-    } = result.report;
-    assert_eq!(verdict, Verdict::Passed, "{message:?}");
+    let report = result.report;
+    assert_eq!(report.verdict(), Verdict::Passed, "{}", report.conclusion);
 }
 
 #[test]
