@@ -65,7 +65,7 @@ pub use self::{
     worker::WorkerArgs,
     workload::{ClientArgs, ExplainArgs, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
 };
-pub(crate) use self::{groups::with_grouped_help, shard::SHARDS_MAX, workload::LATEST};
+pub(crate) use self::{groups::with_grouped_help, workload::LATEST};
 
 /// The output of `--version`. Packagers set `MVM_CI_COMMIT` to a commit and its date. Development
 /// builds leave it unset, because changing it recompiles this crate.

@@ -3,11 +3,9 @@
 use std::{path::PathBuf, str::FromStr};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
+use mvm_suite::hunt::SHARDS_MAX;
 
 use crate::exit_codes::MERGE_EXIT_CODES;
-
-/// Bounds the work of a merge that looks for missing shards.
-pub(crate) const SHARDS_MAX: u32 = 100_000;
 
 /// Makes a hunt one part of a larger one.
 #[derive(Clone, Debug, Default, Args)]

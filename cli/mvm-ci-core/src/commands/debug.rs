@@ -16,7 +16,7 @@ use mvm_lab_core::{
 };
 use mvm_script::{Debugger, ScriptError};
 use mvm_text::quoted;
-use mvm_verdict::Verdict;
+use mvm_verdict::Code;
 
 use super::{latest, replay::RunRoot, run};
 use crate::{
@@ -110,13 +110,13 @@ impl Replays {
 
 /// Returns the reason why a replay ended before the prompt had left it.
 fn failure_of(ended: CommandResult<Report>) -> Failure {
-    let (verdict, message) = match ended {
-        Ok(report) => (
-            report.verdict(),
-            report.conclusion.message().unwrap_or_default(),
-        ),
-        Err(error) if error.exit_code() == UNFIT => (Verdict::Unfit, error.to_string()),
-        Err(error) => (Verdict::Unknown, error.to_string()),
+    let (code, message) = match ended {
+        Ok(Report { conclusion, .. }) => match conclusion.decisive() {
+            Some(decisive) => return decisive.evidence.clone(),
+            None => (Code::ReplayDiverged, "the replay ended early".to_owned()),
+        },
+        Err(error) if error.exit_code() == UNFIT => (Code::HostUnfit, error.to_string()),
+        Err(error) => (Code::TestError, error.to_string()),
     };
-    Failure::of_released(verdict, message)
+    Failure::new(code, message)
 }

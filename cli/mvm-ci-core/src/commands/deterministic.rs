@@ -17,6 +17,7 @@ use mvm_text::{duration::show, quoted};
 use mvm_topology::{Selection, WorkloadSection};
 use mvm_workload_core::{
     faults::PlannedFault,
+    load::Dequeues,
     spec::{Request, Source},
 };
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,8 @@ pub(super) struct RunRecipe {
     schedule: Option<(Vec<PlannedFault>, Option<NemesisKind>)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     turn: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    dequeues: Option<Dequeues>,
     cold: bool,
     kernel: Option<PathBuf>,
 }
@@ -89,6 +92,7 @@ impl RunRecipe {
                 Source::Seed | Source::Hunt(_) => None,
             },
             turn: request.turn,
+            dequeues: request.dequeues,
             cold: false,
             kernel: None,
         }
@@ -121,6 +125,7 @@ impl RunRecipe {
             time: self.time,
             clients: self.clients,
             turn: self.turn,
+            dequeues: self.dequeues,
             keep_going: self.keep_going,
             until_property: self.until_property.clone(),
             source: self

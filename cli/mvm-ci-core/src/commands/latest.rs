@@ -1,15 +1,14 @@
-//! Finds the run for `replay` and `shrink` if no run folder is named, and the shards for `merge`.
+//! Finds the run for `replay` and `shrink` if no run folder is named.
 
 use std::{
-    collections::BTreeSet,
-    fs::{self, File},
+    fs::File,
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
 };
 
-use mvm_lab_core::{run_folder::shell_line, runs_directory::SHARD_FILE, simulation::RECORD};
+use mvm_lab_core::{run_folder::shell_line, simulation::RECORD};
+use mvm_suite::hunt::directories::{children, find_shards, has_failed};
 use mvm_text::quoted;
-use mvm_verdict::Verdict;
 use mvm_workload_core::record::RECORD_FILE;
 use serde_json::Value;
 
@@ -69,57 +68,8 @@ fn runs_in(runs: &Path) -> impl Iterator<Item = PathBuf> {
         .filter(|folder| can_be_replayed(folder))
 }
 
-/// Returns the canonical directories of shards, at most `depth` levels below `roots`. These
-/// include shards that have episodes but have lost their record.
-pub(super) fn find_shards(roots: &[PathBuf], depth: usize) -> BTreeSet<PathBuf> {
-    let (mut shards, mut without_record) = (BTreeSet::<PathBuf>::new(), Vec::new());
-    let roots = roots.iter().flat_map(fs::canonicalize);
-    let mut waiting = Vec::from_iter(roots.map(|root| (root, depth)));
-    while let Some((path, depth)) = waiting.pop() {
-        if path.join(SHARD_FILE).is_file() {
-            shards.extend(path.canonicalize());
-        } else if depth > 0 && !path.is_symlink() && !is_run(&path) {
-            // Links may form cycles, and a run has files that guests wrote.
-            if is_named_like_shard(&path) && children(path.clone()).any(|child| child.is_dir()) {
-                without_record.push(path.clone());
-            }
-            waiting.extend(children(path).map(|child| (child, depth - 1)));
-        }
-    }
-    // An artifact that contains a shard may have such a name too.
-    for path in without_record.into_iter().rev() {
-        if !shards.iter().any(|shard| shard.starts_with(&path)) {
-            shards.insert(path);
-        }
-    }
-    shards
-}
-
-fn is_named_like_shard(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let words = Vec::from_iter(name.split('-'));
-    matches!(words[..], ["shard", _, "of", _, _, ..])
-}
-
-pub(super) fn is_run(directory: &Path) -> bool {
-    ["events.jsonl", "again.txt"]
-        .iter()
-        .all(|file| directory.join(file).exists())
-}
-
-pub(super) fn children(directory: PathBuf) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path())
-}
-
 fn can_be_replayed(folder: &Path) -> bool {
     folder.join(RECORD_FILE).exists() || folder.join(RECORD).exists()
-}
-
-/// Only the verdict counts: a script may expect a violation, or fail without one.
-pub(super) fn has_failed(folder: &Path) -> bool {
-    let text = fs::read(folder.join("verdict.json")).unwrap_or_default();
-    serde_json::from_slice(&text).is_ok_and(|file: Value| file["verdict"] == Verdict::Failed.word())
 }
 
 /// Reads the start time from the first event, since copying a folder changes its file times.
@@ -131,6 +81,8 @@ fn start_ms(folder: &Path) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

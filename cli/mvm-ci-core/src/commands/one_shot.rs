@@ -102,6 +102,7 @@ fn machine(arguments: &OneShotArgs) -> std::io::Result<MachineConfig> {
 }
 
 async fn run_attached(run: &Run, code: Arc<OnceLock<ExitCode>>) -> Outcome {
+    run.observer().turn_off();
     run.start_all().await?;
     live::close();
     let client = Client::of_run(run.folder.path())

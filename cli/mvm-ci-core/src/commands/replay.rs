@@ -18,7 +18,7 @@ use mvm_text::quoted;
 use mvm_topology::Selection;
 use mvm_verdict::Verdict;
 use mvm_workload_core::{
-    record::{self, Record, RecordError},
+    record::{Record, RecordError},
     spec::{Request, Source},
 };
 
@@ -81,32 +81,28 @@ pub(super) async fn replay(mut arguments: ReplayRunArgs) -> CommandResult<ExitCo
         && report.verdict() != Verdict::Interrupted
     {
         original.pass_property_to(&report.folder)?;
-        run::print_text(arguments.json, &reproduction(property, &report)?)?;
+        run::print_text(arguments.json, &reproduction(property, &report))?;
     }
     run::print_folder(arguments.json, &report)?;
     Ok(ExitCode::from(report.verdict().exit_code()))
 }
 
 /// Returns a line that says whether a replay violated the property `name` again.
-fn reproduction(name: &str, report: &Report) -> Result<String, RecordError> {
-    let properties = record::read_properties(&report.folder)?;
+fn reproduction(name: &str, report: &Report) -> String {
+    let properties = &report.properties;
     let is_violated = properties
         .iter()
         .any(|property| property.name == name && property.violation().is_some());
     let name = quoted(name);
     if is_violated {
-        return Ok(format!(
-            "reproduced: the property {name} was violated again\n"
-        ));
+        return format!("reproduced: the property {name} was violated again\n");
     }
     let instead = match properties.first_violated() {
         Some(other) => format!(", but {} was", quoted(&other.name)),
         None if report.verdict() == Verdict::Failed => ", and this is another failure".to_owned(),
         None => String::new(),
     };
-    Ok(format!(
-        "not reproduced: the property {name} was not violated{instead}\n"
-    ))
+    format!("not reproduced: the property {name} was not violated{instead}\n")
 }
 
 /// Reads a run's workload record. `test` overrides the recorded path of the test.
@@ -131,6 +127,7 @@ pub(super) fn load(record: &Record) -> CommandResult<Test> {
         time: Some(Duration::from_millis(record.time_ms)),
         clients: Some(record.clients),
         turn: record.turn,
+        dequeues: record.dequeues,
         // Another failure must not end the faults before the property is violated.
         keep_going: record.keep_going || record.property.is_some(),
         until_property: record.property.clone(),

@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mvm_check_core::checkers::Validity;
 use mvm_lab_core::{
     event::Listener,
     interrupts::Interrupts,
@@ -23,7 +24,7 @@ use mvm_text::{counted, duration::show, quoted};
 use mvm_verdict::Verdict;
 use mvm_workload_core::{
     faults::PlannedFault,
-    record::{self, Record},
+    record::Record,
     shrink::{Case, MEASURED_RUNS, Search, Tally},
 };
 
@@ -32,6 +33,7 @@ use super::{latest, replay, run};
 use crate::{
     cli::ShrinkArgs,
     command_error::{CommandResult, exit_code},
+    exit_codes::{INTERRUPTED, UNKNOWN},
 };
 
 /// This many consecutive runs without a verdict count as one run that did not fail.
@@ -124,15 +126,15 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode>
         run::print_text(false, &shrinker.conclusion(searched.is_ok()))?;
     }
     searched?;
-    let verdict = match (
+    let exit_code = match (
         shrinker.ending,
         shrinker.search.is_reproduced() && !is_trouble,
     ) {
-        (StopReason::Interrupted, _) => Verdict::Interrupted,
-        (_, false) => Verdict::Unknown,
-        (_, true) => Verdict::Passed,
+        (StopReason::Interrupted, _) => INTERRUPTED,
+        (_, false) => UNKNOWN,
+        (_, true) => 0,
     };
-    Ok(ExitCode::from(verdict.exit_code()))
+    Ok(ExitCode::from(exit_code))
 }
 
 impl Shrinker<'_> {
@@ -297,6 +299,8 @@ impl Shrinker<'_> {
             }
         };
         self.mark(&report)?;
+        let validity = report.attachments.get("validity");
+        let is_valid = validity.is_some_and(|word| *word == Validity::Valid.to_string());
         // A script may expect the failure: then it passes with it, and not without.
         let failed = match (
             Record::read(&report.folder).ok().filter(|found| {
@@ -306,7 +310,7 @@ impl Shrinker<'_> {
             report.verdict(),
         ) {
             (Some(found), _) => Some(found.fails_like(&self.record)),
-            (None, _) if record::was_valid(&report.folder) => Some(false),
+            (None, _) if is_valid => Some(false),
             (None, Verdict::Passed | Verdict::Failed) => Some(false),
             (None, Verdict::Unknown | Verdict::Unfit | Verdict::Interrupted) => None,
         };

@@ -1,6 +1,7 @@
 //! Runs the episodes of a deterministic hunt as branches of a few formed clusters, the roots.
 
 use std::{
+    collections::BTreeMap,
     sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
@@ -36,6 +37,7 @@ pub(super) struct Branches {
     seed: Seed,
     states: SavedStates,
     roots: Mutex<Roots>,
+    spoiled_paths: Mutex<BTreeMap<u64, Vec<Change>>>,
     confirming: AtomicUsize,
 }
 
@@ -45,12 +47,16 @@ impl Branches {
             seed: hunt_seed,
             states: SavedStates::new(),
             roots: Mutex::new(Roots::new(hunt_seed, jobs)),
+            spoiled_paths: Mutex::default(),
             confirming: AtomicUsize::new(0),
         }
     }
 
     /// Runs one episode, and replays a failure without saved states. An episode whose root has no
     /// saved state forms the cluster itself, so none waits for another.
+    ///
+    /// Also returns whether the lab spoiled it, unless that hit only the replay of its failure. Its
+    /// repetition gets the same path from another root.
     pub(super) async fn episode(
         &self,
         suite: &Suite<'_>,
@@ -58,35 +64,44 @@ impl Branches {
         hunt: &Hunt,
         number: u64,
         mut options: RunOptions,
-    ) -> CommandResult<Report> {
+    ) -> CommandResult<(bool, Report)> {
         let (root, path) = self.choose(hunt, number);
         options.seed = Some(root);
         let confirmation = Confirmation::prepare(suite.arguments, number, &mut options)?;
         let plan = Plan {
-            path,
+            path: path.clone(),
             // Ctrl-C ends the pause after a failure, so no replay could confirm that.
             states: (!suite.arguments.pause_on_failure).then(|| self.states.clone()),
             ..Plan::default()
         };
         let report = deterministic::run(test, options, plan).await?;
+        let is_spoiled = report.conclusion.is_spoiled();
+        if is_spoiled {
+            self.spoiled_paths.lock().insert(number, path);
+        }
         self.confirming.fetch_add(1, Ordering::Relaxed);
-        let report = confirmation.conclude(report, &self.states).await;
+        let policy = test.scenario.topology.policy();
+        let report = confirmation.conclude(report, &policy, &self.states).await;
         self.confirming.fetch_sub(1, Ordering::Relaxed);
         if report.verdict() == Verdict::Unknown {
             // The cause may lie in the part that all of its episodes share.
             self.roots.lock().retire(root);
         }
-        Ok(report)
+        Ok((is_spoiled, report))
     }
 
     /// Returns the seed and the path of an episode.
     fn choose(&self, hunt: &Hunt, number: u64) -> (Seed, Vec<Change>) {
+        let root = self.roots.lock().take();
+        if let Some(path) = self.spoiled_paths.lock().remove(&number) {
+            return (root, path);
+        }
         let change = Change {
             at: Moment::Point(FORMED.to_owned()),
             seed: Some(derive_seed(self.seed.0, &format!("episode {number}"))),
             faults: Some(FaultChange::Episode(hunt.next_episode()).to_value()),
         };
-        (self.roots.lock().take(), vec![change])
+        (root, vec![change])
     }
 
     /// Returns whether a failure is being replayed. Further episodes would only delay the verdict.

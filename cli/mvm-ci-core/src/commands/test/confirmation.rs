@@ -3,7 +3,7 @@
 //! If the two differ, the replay takes the episode's place. So a defect of saved states can make a
 //! hunt unknown, but cannot fail it.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{fs, io, path::Path, sync::Arc};
 
 use mvm_lab_core::{
     event::{Event, EventDetails, Listener, StepOutcome, TimedEvent},
@@ -12,10 +12,9 @@ use mvm_lab_core::{
     runner::{KeepRunning, OWN_FOLDER, Report, RunOptions},
     simulation::{OriginalRun, Plan, SavedStates},
 };
-use mvm_property::PROPERTIES_FILE;
-use mvm_verdict::Verdict;
+use mvm_property::Properties;
+use mvm_verdict::{Code, Evidence, Policy, Scope, Verdict, decide};
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
 
 use super::super::{
     deterministic::{self, RunRecipe},
@@ -57,7 +56,12 @@ impl<'a> Confirmation<'a> {
     }
 
     /// Returns the report that counts, and passes the rest of its events on.
-    pub(super) async fn conclude(mut self, mut episode: Report, states: &SavedStates) -> Report {
+    pub(super) async fn conclude(
+        mut self,
+        mut episode: Report,
+        policy: &Policy,
+        states: &SavedStates,
+    ) -> Report {
         if episode.verdict() == Verdict::Failed {
             let original = OriginalRun::read(&episode.folder).ok().flatten();
             let needs_replay = original.as_ref().is_none_or(OriginalRun::was_resumed);
@@ -67,7 +71,7 @@ impl<'a> Confirmation<'a> {
                     states.distrust();
                     episode = replay;
                 }
-                Err(why) if needs_replay => self.make_unknown(&mut episode, &why),
+                Err(why) if needs_replay => self.doubt(&mut episode, policy, &why),
                 Err(why) => self.warn(&format!(
                     "failed without a saved state, and was not replayed: {why}"
                 )),
@@ -77,35 +81,24 @@ impl<'a> Confirmation<'a> {
         episode
     }
 
-    /// Withdraws a failure that no run without saved states has shown.
-    fn make_unknown(&self, episode: &mut Report, why: &CommandError) {
+    /// Decides again, with the evidence that no run without saved states has shown the failure.
+    fn doubt(&self, episode: &mut Report, policy: &Policy, why: &CommandError) {
         let folder = shell_line(&[episode.folder.to_string_lossy().into_owned()]);
         let doubt = format!(
             "failed from a saved state, and was not replayed: {why}; confirm it with: mvm-ci replay {folder}"
         );
         self.warn(&doubt);
-        let text = format!(
-            "the episode {doubt}\n{}",
-            episode.conclusion.message().unwrap_or_default()
-        );
-        for stamped in &mut self.events.lock().held {
-            stamped.details.properties = Default::default();
-            match &mut stamped.event {
-                Event::StepEnded {
-                    outcome: StepOutcome::Failed { verdict, .. },
-                    ..
-                } => *verdict = Verdict::Unknown,
-                Event::RunEnded {
-                    verdict, message, ..
-                } => (*verdict, *message) = (Verdict::Unknown, Some(text.clone())),
-                _ => {}
-            }
-        }
-        if let Err(error) = write_unknown(&episode.folder, &text) {
+        let findings = episode.conclusion.findings().iter();
+        let mut evidence = Vec::from_iter(findings.map(|finding| finding.evidence.clone()));
+        evidence.push(Evidence::new(
+            Code::NotReproduced,
+            format!("the episode {doubt}"),
+        ));
+        episode.conclusion = decide(&evidence, policy, Scope::Part);
+        let revised = revise_events(&mut self.events.lock().held, episode);
+        if let Err(error) = episode.save().map_err(io::Error::other).and(revised) {
             tracing::warn!("could not change the verdict in {folder}: {error}");
         }
-        episode.conclusion =
-            mvm_verdict::Evidence::new(mvm_verdict::Code::NotReproduced, text).conclusion();
     }
 
     /// Returns the replay's report if it takes the place of the episode in `folder`.
@@ -189,17 +182,30 @@ impl<'a> Confirmation<'a> {
     }
 }
 
-fn write_unknown(folder: &Path, message: &str) -> CommandResult<()> {
-    let path = folder.join("verdict.json");
-    let mut file: Map<String, Value> = serde_json::from_slice(&fs::read(&path)?)?;
-    file.insert("verdict".to_owned(), Verdict::Unknown.word().into());
-    file.insert("exit_code".to_owned(), Verdict::Unknown.exit_code().into());
-    file.insert("message".to_owned(), message.into());
-    fs::write(path, format!("{:#}\n", Value::Object(file)))?;
-    // The hunt would report a violation in this file as its own. `verdict.json` has a copy.
-    let _ = fs::remove_file(folder.join(PROPERTIES_FILE));
-    mvm_report::write(folder)?;
-    Ok(())
+/// Gives the held events the report's conclusion, also in `events.jsonl`.
+fn revise_events(held: &mut [TimedEvent], report: &Report) -> io::Result<()> {
+    let path = report.folder.join("events.jsonl");
+    let mut file = fs::read_to_string(&path);
+    for stamped in held {
+        let old = serde_json::to_string(stamped)?;
+        match &mut stamped.event {
+            Event::StepEnded {
+                outcome: StepOutcome::Failed { verdict, .. },
+                ..
+            } => *verdict = report.verdict(),
+            Event::RunEnded { .. } => {
+                // Listeners would show an unconfirmed violation as a real one.
+                let properties = Properties::default();
+                let last =
+                    TimedEvent::run_ended(&report.conclusion, &properties, report.duration_ms);
+                (stamped.event, stamped.details) = (last.event, last.details);
+            }
+            _ => continue,
+        }
+        let new = serde_json::to_string(stamped)?;
+        file = file.map(|text| text.replace(&old, &new));
+    }
+    fs::write(path, file?)
 }
 
 /// Keeps a run as evidence, where `replay` and `shrink` do not take it for the latest failure.

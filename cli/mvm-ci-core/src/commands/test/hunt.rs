@@ -1,5 +1,5 @@
 //! `mvm-ci test --for`: runs episodes of one workload until the time is over or one fails.
-//! `conclusion` has the verdict.
+//! `summary` shows the verdict.
 
 use std::{
     collections::BTreeSet,
@@ -18,6 +18,7 @@ use mvm_lab_core::{
     seed::Seed,
 };
 use mvm_machine_core::status::Status;
+use mvm_suite::hunt::{Episode, HuntResult, HuntScope};
 use mvm_text::duration::show;
 use mvm_verdict::Verdict;
 use mvm_workload_core::{
@@ -29,16 +30,17 @@ use parking_lot::Mutex;
 use super::{
     super::{run, workload::Test},
     branching::Branches,
-    conclusion::{Conclusion, Scope},
-    hunt_result::{Episode, HuntResult},
     suite::Suite,
+    summary::Summary,
 };
 use crate::command_error::CommandResult;
 
 /// The hunt gives up after this many consecutive unknown verdicts.
 const UNKNOWN_MAX: usize = 3;
-/// The maximum number of extra episodes after the time limit, to cover missing fault kinds.
+/// The maximum number of extra episodes after the time limit, to close gaps in coverage.
 const EXTRA_EPISODES_MAX: u32 = 2;
+/// An empty file in the directory of an episode that does not count, because it ran again.
+const REPEATED: &str = "repeated";
 
 /// The planner and the seeds of one test's episodes.
 pub(super) struct HuntSetup {
@@ -67,6 +69,16 @@ impl HuntSetup {
     fn episode_seed(&self, number: u64) -> Seed {
         Seed(derive_seed(self.shard_seed.0, &format!("episode {number}")))
     }
+}
+
+/// One execution of an episode.
+struct Attempt {
+    number: u64,
+    /// The duration on the host.
+    took: Duration,
+    report: Report,
+    /// Whether the lab spoiled it before it showed harm.
+    is_spoiled: bool,
 }
 
 /// The episodes of one test.
@@ -117,18 +129,18 @@ impl<'a> Episodes<'a> {
             "running episodes for {} from the first fault",
             show(allowed)
         ));
-        let (mut running, mut result) = (FuturesUnordered::new(), HuntResult::default());
+        let mut result = HuntResult::new(self.test.scenario.topology.policy());
+        let (mut running, mut repeated) = (FuturesUnordered::new(), BTreeSet::new());
         let (mut started, mut late, mut first_error) = (0, 0, None);
         loop {
             while first_error.is_none() && running.len() < self.wanted_jobs(&result) {
                 let spent = self.first_fault.get().unwrap_or(&began).elapsed();
                 if started > 0 && spent >= allowed {
-                    if !running.is_empty()
-                        || late == EXTRA_EPISODES_MAX
-                        || hunt.close().is_empty() && hunt.missing_of_roles().is_empty()
+                    if !running.is_empty() || late == EXTRA_EPISODES_MAX || !result.needs_closing()
                     {
                         break;
                     }
+                    hunt.close();
                     late += 1;
                 }
                 started += 1;
@@ -140,10 +152,18 @@ impl<'a> Episodes<'a> {
             if !result.has_failed() {
                 result.duration_ms = milliseconds(began.elapsed());
             }
-            let added = ended
-                .and_then(|(number, took, report)| Ok(result.add_episode(number, took, report)?));
-            result.update_coverage(hunt);
             result.interrupted |= !interrupts.take().is_empty();
+            let added = ended.and_then(|attempt| {
+                let continues = first_error.is_none() && !is_over(&result);
+                if attempt.is_spoiled && continues && repeated.insert(attempt.number) {
+                    running.push(self.episode(attempt.number));
+                    self.discard(&attempt, &mut result)
+                } else {
+                    result.add_episode(attempt.number, attempt.took, &attempt.report);
+                    self.print(&attempt, attempt.report.verdict().word())
+                }
+            });
+            result.update_coverage(hunt);
             first_error = first_error.or(added.err()).or(save(&result).err());
         }
         // A signal is an error for an episode that has no directory yet. The others still count.
@@ -159,7 +179,7 @@ impl<'a> Episodes<'a> {
     /// Returns the number of episodes that should be running now, if there is time.
     fn wanted_jobs(&self, result: &HuntResult) -> usize {
         match &self.branches {
-            _ if result.interrupted || is_decided(&result.episodes) => 0,
+            _ if is_over(result) => 0,
             Some(branches) if branches.is_confirming() => 0,
             // The first episode saves the checkpoint from which the others start.
             None if result.episodes.is_empty() => 1,
@@ -167,13 +187,12 @@ impl<'a> Episodes<'a> {
         }
     }
 
-    /// Runs an episode, and returns its number, its duration on the host and its report.
-    async fn episode(&self, number: u64) -> CommandResult<(u64, Duration, Report)> {
+    async fn episode(&self, number: u64) -> CommandResult<Attempt> {
         let Episodes {
             suite, test, setup, ..
         } = *self;
         let (began, json) = (Instant::now(), suite.arguments.json);
-        let label = format!("{} episode {number}", self.name);
+        let label = self.label(number);
         let listener = if json {
             report::json_lines_of(&label, std::io::stdout())
         } else {
@@ -185,55 +204,73 @@ impl<'a> Episodes<'a> {
         options
             .listeners
             .push(note_first_fault(Arc::clone(&self.first_fault)));
-        let report = if let Some(branches) = &self.branches {
+        let (is_spoiled, report) = if let Some(branches) = &self.branches {
             branches
                 .episode(suite, test, &setup.hunt, number, options)
                 .await?
         } else {
             options.seed = Some(setup.episode_seed(number));
-            runner::run(&test.scenario, options).await?
+            let report = runner::run(&test.scenario, options).await?;
+            (report.conclusion.is_spoiled(), report)
         };
-        let took = began.elapsed();
-        let (seconds, verdict, folder) = (
-            took.as_secs_f64(),
-            report.verdict().word(),
-            report.folder.display(),
-        );
-        run::print_text(
-            json,
-            &format!("episode {number:<4} {seconds:>6.1} s  {verdict:<8} {folder}\n"),
-        )?;
-        Ok((number, took, report))
+        Ok(Attempt {
+            number,
+            took: began.elapsed(),
+            report,
+            is_spoiled,
+        })
+    }
+
+    fn label(&self, number: u64) -> String {
+        format!("{} episode {number}", self.name)
+    }
+
+    /// Takes back an attempt that will be repeated. Its directory stays.
+    fn discard(&self, attempt: &Attempt, result: &mut HuntResult) -> CommandResult<()> {
+        let report = &attempt.report;
+        self.setup.hunt.discard(&report.folder);
+        result
+            .repeated
+            .push(Episode::new(attempt.number, attempt.took, report));
+        if let Some(junit) = &self.suite.junit {
+            junit.mark_repeated(&self.label(attempt.number));
+        }
+        // The verdict does not depend on this file.
+        let _ = std::fs::write(report.folder.join(REPEATED), "");
+        self.print(attempt, "spoiled")
+    }
+
+    fn print(&self, attempt: &Attempt, word: &str) -> CommandResult<()> {
+        let (number, seconds) = (attempt.number, attempt.took.as_secs_f64());
+        let folder = attempt.report.folder.display();
+        let line = format!("episode {number:<4} {seconds:>6.1} s  {word:<8} {folder}\n");
+        run::print_text(self.suite.arguments.json, &line)
     }
 
     fn conclude(&self, result: &HuntResult) -> CommandResult<Report> {
         let (json, shard) = (self.suite.arguments.json, self.suite.shard.as_ref());
-        let scope = shard.map_or(Scope::Whole(&[]), |shard| Scope::Shard(shard.position));
-        let conclusion = Conclusion::of(self.name, result, scope);
-        let worst = conclusion.worst.expect("a hunt has an episode");
+        let scope = shard.map_or(HuntScope::Whole, |shard| HuntScope::Shard(shard.position));
+        let summary = Summary::new(self.name, result, scope);
+        let worst = summary.worst.expect("a hunt has an episode");
         if let Some(branches) = &self.branches {
             run::print_text(json, &branches.summary())?;
         }
-        conclusion.print(json, Some(self.setup.seed))?;
-        let has_news = conclusion.verdict != worst.verdict || !result.properties.is_empty();
+        summary.print(json, Some(self.setup.seed))?;
+        let has_news = !summary.conclusion.is_empty() || !result.properties.is_empty();
         if has_news && let Some(junit) = &self.suite.junit {
-            conclusion.add_to(junit);
+            summary.add_to(junit);
         }
         Ok(Report {
-            conclusion: conclusion
-                .message
-                .map(|message| {
-                    mvm_verdict::Evidence::of_released(conclusion.verdict, message).conclusion()
-                })
-                .unwrap_or_default(),
+            conclusion: summary.conclusion,
             folder: worst.directory.clone(),
             ..Report::default()
         })
     }
 }
 
-/// Returns whether more episodes would change nothing.
-fn is_decided(episodes: &[Episode]) -> bool {
+/// Returns whether a signal came, or more episodes would change nothing.
+fn is_over(result: &HuntResult) -> bool {
+    let episodes = &result.episodes;
     let verdicts = || episodes.iter().rev().map(|episode| episode.verdict);
     let unknown = verdicts()
         .take_while(|verdict| *verdict == Verdict::Unknown)
@@ -242,7 +279,8 @@ fn is_decided(episodes: &[Episode]) -> bool {
         && episodes
             .iter()
             .any(|episode| !episode.directory.join(RECORD_FILE).exists());
-    unknown >= UNKNOWN_MAX
+    result.interrupted
+        || unknown >= UNKNOWN_MAX
         || never_began
         || verdicts().any(|verdict| !matches!(verdict, Verdict::Passed | Verdict::Unknown))
 }

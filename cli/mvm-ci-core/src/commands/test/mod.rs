@@ -1,18 +1,17 @@
 //! `mvm-ci test`: selects the tests to run and summarizes their results.
 //!
-//! `suite` schedules the runs, and `hunt` runs the episodes of `--for`. Their `hunt_result` gets
-//! its verdict in `conclusion`: at once, or after `shard` has saved it and `merge` has added it up.
+//! `suite` schedules the runs, and `hunt` runs the episodes of `--for`. `summary` shows their
+//! conclusion: at once, or after `shard` has saved their result and `merge` has added it up.
 
 mod branching;
-mod conclusion;
 mod confirmation;
 mod hunt;
-mod hunt_result;
 mod junit_file;
 mod list;
 mod merge;
 mod shard;
 mod suite;
+mod summary;
 mod unnamed;
 
 use std::{collections::BTreeMap, path::Path, process::ExitCode, sync::Arc};
@@ -121,7 +120,8 @@ pub(super) async fn test(arguments: &TestArgs) -> CommandResult<ExitCode> {
         // Only a signal keeps runs from being started.
         return Ok(ExitCode::from(Verdict::Interrupted.exit_code()));
     }
-    let worst = done.iter().max_by_key(|done| severity(done.verdict()));
+    let verdict = Verdict::worst(done.iter().map(RunResult::verdict));
+    let worst = done.iter().rfind(|done| done.verdict() == verdict);
     Ok(ExitCode::from(worst.map_or(0, RunResult::exit_code)))
 }
 
@@ -307,11 +307,14 @@ fn unknown_scenario(program: &Path, name: &str) -> UnknownScenario {
     }
 }
 
-/// Prints one line per run, with the passed runs first.
+/// Prints a line and the conclusion of each run, with the passed runs first.
 fn summarize(arguments: &TestArgs, done: &[RunResult], planned: usize) -> CommandResult<()> {
     let mut lines = String::from("\n");
     let mut sorted: Vec<&RunResult> = done.iter().collect();
-    sorted.sort_by_key(|done| severity(done.verdict()));
+    sorted.sort_by(|one, other| {
+        let worst = Verdict::worst([one.verdict(), other.verdict()]);
+        (one.verdict() == worst).cmp(&(other.verdict() == worst))
+    });
     for done in sorted {
         let tail = match &done.report {
             Err(error) => format!("  {error}"),
@@ -324,6 +327,11 @@ fn summarize(arguments: &TestArgs, done: &[RunResult], planned: usize) -> Comman
             done.verdict().word(),
             done.name
         );
+        if let Ok(report) = &done.report
+            && !report.conclusion.is_empty()
+        {
+            lines += &summary::conclusion_lines(&report.conclusion);
+        }
     }
     let passed = done
         .iter()
@@ -335,15 +343,4 @@ fn summarize(arguments: &TestArgs, done: &[RunResult], planned: usize) -> Comman
         left => lines += &format!(", {left} not started\n"),
     }
     run::print_text(arguments.json, &lines)
-}
-
-/// Ranks verdicts for aggregation. A failure outranks an unknown result.
-fn severity(verdict: Verdict) -> u8 {
-    match verdict {
-        Verdict::Passed => 0,
-        Verdict::Unfit => 1,
-        Verdict::Unknown => 2,
-        Verdict::Failed => 3,
-        Verdict::Interrupted => 4,
-    }
 }

@@ -22,7 +22,7 @@ use mvm_lab_core::{
 };
 use mvm_machine_core::{cache::Cache, host::memory_available_bytes, pool::Pool};
 use mvm_topology::{Container, Topology};
-use mvm_verdict::Verdict;
+use mvm_verdict::{Code, Evidence, Verdict};
 
 use super::{
     super::{deterministic, run, workload::Test},
@@ -54,9 +54,12 @@ pub(super) struct RunResult {
 
 impl RunResult {
     pub(super) fn verdict(&self) -> Verdict {
-        self.report
-            .as_ref()
-            .map_or(Verdict::Unknown, |report| report.verdict())
+        match &self.report {
+            Ok(report) => report.verdict(),
+            Err(error) => Evidence::new(Code::TestError, error.to_string())
+                .conclusion()
+                .verdict(),
+        }
     }
 
     pub(super) fn exit_code(&self) -> u8 {

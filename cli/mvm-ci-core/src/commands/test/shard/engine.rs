@@ -1,14 +1,9 @@
 //! Reads a shard's position and its hunt's ID from the variables of CI engines.
 
-use std::fmt;
-
+use mvm_suite::hunt::Position;
 use mvm_text::quoted;
-use serde::{Deserialize, Serialize};
 
-use crate::{
-    cli::{SHARDS_MAX, ShardArg},
-    command_error::exit_code,
-};
+use crate::{cli::ShardArg, command_error::exit_code};
 
 const GITLAB: &str = "CI_NODE_INDEX";
 const SLURM: &str = "SLURM_ARRAY_TASK_ID";
@@ -18,25 +13,6 @@ const GITHUB_ID: &str = "GITHUB_RUN_ID";
 const GITLAB_ID: &str = "CI_PIPELINE_ID";
 const SLURM_ID: &str = "SLURM_ARRAY_JOB_ID";
 const COORDINATOR_ID: &str = "MVM_CI_PUSH_ID";
-
-/// A shard's place in its hunt. The index counts from 1.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Position {
-    pub(crate) index: u32,
-    pub(crate) count: u32,
-}
-
-impl Position {
-    pub(super) fn is_valid(self) -> bool {
-        (1..=self.count).contains(&self.index) && self.count <= SHARDS_MAX
-    }
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}/{}", self.index, self.count)
-    }
-}
 
 /// The flags and variables do not describe a shard.
 #[derive(Debug, thiserror::Error)]

@@ -2,13 +2,14 @@
 //! the host, because each host may have its checkout elsewhere.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
 
 use mvm_lab_core::container::images::Source;
 use mvm_machine_core::cache::Cache;
+use mvm_suite::hunt::Hashes;
 use mvm_text::duration::show;
 use mvm_topology::{ClientPlan, Content, Driver, GuestContent, Topology};
 
@@ -17,9 +18,6 @@ use crate::{cli::TestArgs, commands::workload::Test};
 /// The types of files that a script or a client may load from the test's directory. The directory
 /// as a whole cannot be compared: it may have logs, reports and run directories.
 const SOURCES: [&str; 6] = ["py", "rb", "js", "pl", "sql", "cql"];
-
-/// The hashes of the files with each name.
-pub(crate) type Hashes = BTreeMap<String, BTreeSet<String>>;
 
 /// Returns the flags that decide what is tested, unlike `--jobs` or `--accelerator`.
 pub(super) fn flags(arguments: &TestArgs) -> Vec<String> {

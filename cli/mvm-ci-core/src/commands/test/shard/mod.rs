@@ -2,7 +2,6 @@
 
 mod engine;
 mod inputs;
-mod record;
 
 use std::{
     env,
@@ -17,11 +16,11 @@ use mvm_lab_core::{
     seed::{SEED_VARIABLE, Seed},
 };
 use mvm_machine_core::cache::Cache;
+use mvm_suite::hunt::{HuntResult, Position, ShardRecord, TestRecord};
 use parking_lot::Mutex;
 
-use self::{engine::EngineError, record::TestRecord};
-pub(super) use self::{engine::Position, record::ShardRecord};
-use super::{SelectedTest, conclusion::lossy, hunt_result::HuntResult, suite::run_label};
+use self::engine::EngineError;
+use super::{SelectedTest, suite::run_label, summary::lossy};
 use crate::{
     cli::TestArgs,
     command_error::{CommandResult, ErrorContext as _},
@@ -113,7 +112,7 @@ impl Shard {
             position,
             directory: directory.path().to_owned(),
             record: Mutex::new(ShardRecord {
-                version: record::VERSION,
+                version: ShardRecord::VERSION,
                 shard: position,
                 hunt_id,
                 seed: seed.0,
@@ -130,7 +129,7 @@ impl Shard {
     /// Saves a test's result so far.
     pub(super) fn save(&self, test: usize, result: &HuntResult) -> CommandResult<()> {
         let mut result = result.clone();
-        for episode in &mut result.episodes {
+        for episode in result.episodes.iter_mut().chain(&mut result.repeated) {
             if let Ok(relative) = episode.directory.strip_prefix(&self.directory) {
                 episode.directory = relative.to_owned();
             }

@@ -1,7 +1,8 @@
 //! The file `shard.json`, which `docs/shards.md` describes.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
     fs::{self, File},
     io::{self, Write as _},
     path::{Path, PathBuf},
@@ -13,45 +14,88 @@ use mvm_verdict::Verdict;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{super::hunt_result::HuntResult, Position, inputs::Hashes};
+use super::result::HuntResult;
 
-pub(super) const VERSION: u32 = 1;
+/// Bounds the work of a merge that looks for missing shards.
+pub const SHARDS_MAX: u32 = 100_000;
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ShardRecord {
-    pub(super) version: u32,
-    pub(crate) shard: Position,
-    pub(crate) hunt_id: Option<String>,
-    pub(crate) seed: u64,
-    /// The version and the hash of mvm-ci.
-    pub(super) build: String,
-    pub(crate) flags: Vec<String>,
-    pub(crate) started_unix_ms: i64,
-    pub(crate) tests: Vec<TestRecord>,
+/// The hashes of the files with each name.
+pub type Hashes = BTreeMap<String, BTreeSet<String>>;
+
+/// A shard's place in its hunt.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Position {
+    /// The index, from 1.
+    pub index: u32,
+    /// The number of shards.
+    pub count: u32,
 }
 
+impl Position {
+    /// Returns whether both numbers are in range.
+    pub fn is_valid(self) -> bool {
+        (1..=self.count).contains(&self.index) && self.count <= SHARDS_MAX
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}/{}", self.index, self.count)
+    }
+}
+
+/// The settings and the results of one shard.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ShardRecord {
+    /// The version of the format.
+    pub version: u32,
+    /// Its place in the hunt.
+    pub shard: Position,
+    /// The ID of the hunt.
+    pub hunt_id: Option<String>,
+    /// The seed of the whole hunt.
+    pub seed: u64,
+    /// The version and the hash of mvm-ci.
+    pub build: String,
+    /// The flags that decide what is tested.
+    pub flags: Vec<String>,
+    /// The start, which orders attempts.
+    pub started_unix_ms: i64,
+    /// The tests, in the order of their selection.
+    pub tests: Vec<TestRecord>,
+}
+
+/// One test of a shard.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct TestRecord {
-    pub(crate) name: String,
+pub struct TestRecord {
+    /// Its name in reports.
+    pub name: String,
     /// The test as the command line named it.
-    pub(super) argument: String,
+    pub argument: String,
     /// Absolute, or relative to the shard if the test is in the runs directory, as examples are.
-    pub(super) path: String,
+    pub path: String,
     /// `None` if the test could not be loaded.
-    pub(crate) files: Option<Hashes>,
-    pub(super) ended: bool,
-    pub(super) error: Option<String>,
-    pub(crate) result: HuntResult,
+    pub files: Option<Hashes>,
+    /// Whether its hunt has ended.
+    pub ended: bool,
+    /// The error that stopped it.
+    pub error: Option<String>,
+    /// The result so far.
+    pub result: HuntResult,
 }
 
 impl ShardRecord {
+    /// The current version of the format.
+    pub const VERSION: u32 = 1;
+
     /// Reads the shard in `directory`, and points its episodes to their present places.
-    pub(crate) fn read(directory: &Path) -> io::Result<ShardRecord> {
+    pub(super) fn read(directory: &Path) -> io::Result<ShardRecord> {
         let document: Value = serde_json::from_slice(&fs::read(directory.join(SHARD_FILE))?)?;
         let version = &document["version"];
-        if *version != VERSION {
+        if *version != Self::VERSION {
             return Err(io::Error::other(format!(
-                "its version is {version}, and this mvm-ci reads version {VERSION}"
+                "its version is {version}, and this mvm-ci reads version {}",
+                Self::VERSION
             )));
         }
         let mut record: ShardRecord = serde_json::from_value(document)?;
@@ -64,7 +108,8 @@ impl ShardRecord {
                 Ok(path) => Some(path),
                 Err(_) => Some(PathBuf::from(&test.argument)),
             };
-            for episode in &mut test.result.episodes {
+            let result = &mut test.result;
+            for episode in result.episodes.iter_mut().chain(&mut result.repeated) {
                 episode.directory = directory.join(&episode.directory);
                 (episode.shard, episode.test) = (Some(record.shard.index), path.clone());
             }
@@ -74,7 +119,7 @@ impl ShardRecord {
 
     /// Replaces the file at once, so that a shard that is killed leaves a whole one. Unlike a
     /// temporary file, it has the usual permissions: another user may run the merge.
-    pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
         let path = directory.join(SHARD_FILE);
         let new = path.with_extension("new");
         let mut file = File::create(&new)?;
@@ -84,7 +129,7 @@ impl ShardRecord {
     }
 
     /// Returns why this shard is not of the same hunt as `other`, apart from the hunt's ID.
-    pub(crate) fn difference(&self, other: &ShardRecord) -> Option<String> {
+    pub(super) fn difference(&self, other: &ShardRecord) -> Option<String> {
         let settings = |record: &ShardRecord| {
             [
                 ("number of shards is", record.shard.count.to_string()),
@@ -113,7 +158,7 @@ impl ShardRecord {
 
 impl TestRecord {
     /// Returns why the shard did not run this test to its end, as a predicate.
-    pub(crate) fn why_unfinished(&self) -> Option<String> {
+    pub(super) fn why_unfinished(&self) -> Option<String> {
         let episodes = &self.result.episodes;
         let unfit = episodes
             .iter()

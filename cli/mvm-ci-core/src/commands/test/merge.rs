@@ -1,7 +1,5 @@
 //! `mvm-ci merge`: one verdict, report and JUnit file for the shards of a hunt.
 
-mod shards;
-
 use std::{
     fs, io,
     path::{Component, Path, PathBuf},
@@ -14,21 +12,21 @@ use mvm_lab_core::{
     run_folder::shell_line,
     seed::Seed,
 };
+use mvm_property::Properties;
 use mvm_report::REPORT;
-use mvm_text::{counted, quoted};
-use mvm_verdict::Verdict;
+use mvm_suite::hunt::{Episode, HuntScope, Shards, directories::is_run};
+use mvm_text::quoted;
+use mvm_verdict::{Conclusion, Verdict};
 use serde_json::{Value, json};
 
-use self::shards::{Shards, counted_attempt};
 use super::{
-    conclusion::{Conclusion, Scope, lossy},
     junit_file::JunitFile,
-    severity,
+    summary::{Summary, conclusion_lines, lossy, with_conclusion},
 };
 use crate::{
     cli::MergeArgs,
     command_error::{CommandError, CommandResult},
-    commands::{latest::is_run, print_error, run},
+    commands::{print_error, run},
     exit_codes::USAGE,
 };
 
@@ -51,21 +49,18 @@ impl From<OutputError> for CommandError {
 pub(in crate::commands) fn merge(arguments: &MergeArgs) -> CommandResult<ExitCode> {
     let shards = Shards::read(&arguments.directories, arguments.hunt_id.as_deref());
     let sums = shards.sums();
-    let conclusions = Vec::from_iter(
+    let summaries = Vec::from_iter(
         sums.iter()
-            .map(|sum| Conclusion::of(&sum.name, &sum.result, Scope::Whole(&sum.problems))),
+            .map(|sum| Summary::new(&sum.name, &sum.result, HuntScope::Merge(&sum.problems))),
     );
-    let worst = conclusions
-        .iter()
-        .rev()
-        .max_by_key(|conclusion| severity(conclusion.verdict))
-        .expect("a merge has a test");
+    let findings = summaries.iter().flat_map(|one| one.conclusion.findings());
+    let all = Conclusion::from(Vec::from_iter(findings.cloned()));
 
     let junit = arguments.junit.as_ref().map(|path| {
         let junit = Junit::default();
-        for conclusion in &conclusions {
-            conclusion.add_to(&junit);
-            add_episodes(&junit, conclusion);
+        for summary in &summaries {
+            summary.add_to(&junit);
+            add_episodes(&junit, summary);
         }
         JunitFile::create(path)?.write(&junit)
     });
@@ -74,7 +69,7 @@ pub(in crate::commands) fn merge(arguments: &MergeArgs) -> CommandResult<ExitCod
         .as_ref()
         .or_else(|| arguments.directories.iter().find(|path| path.exists()));
     let report = output.map_or(Ok(()), |output| {
-        write_report(output, &shards, &conclusions, worst).map_err(|source| OutputError {
+        write_report(output, &shards, &summaries, &all).map_err(|source| OutputError {
             path: output.clone(),
             source,
         })
@@ -85,27 +80,34 @@ pub(in crate::commands) fn merge(arguments: &MergeArgs) -> CommandResult<ExitCod
         let path = shell_line(&[lossy(&output.join(REPORT))]);
         print(format!("report: {path}\n"))?;
     }
-    for (test, conclusion) in conclusions.iter().enumerate() {
-        if !shards.own.is_empty() {
-            print(format!("\n{}\n", conclusion.name))?;
+    for (test, summary) in summaries.iter().enumerate() {
+        if shards.first().is_some() {
+            print(format!("\n{}\n", summary.name))?;
         }
-        for line in shard_lines(&shards, test) {
+        for line in shards.describe(test) {
             print(line + "\n")?;
         }
-        conclusion.print(arguments.json, shards.first().map(|first| Seed(first.seed)))?;
+        summary.print(arguments.json, shards.first().map(|first| Seed(first.seed)))?;
     }
-    if conclusions.len() > 1 {
-        let passed = conclusions
+    if summaries.len() > 1 {
+        for one in summaries.iter().filter(|one| !one.conclusion.is_empty()) {
+            print(format!(
+                "\n{}\n{}",
+                one.name,
+                conclusion_lines(&one.conclusion)
+            ))?;
+        }
+        let passed = summaries
             .iter()
-            .filter(|one| one.verdict == Verdict::Passed)
+            .filter(|one| one.conclusion.verdict() == Verdict::Passed)
             .count();
         print(format!(
             "\n{}: {passed} of {} tests passed\n",
-            worst.verdict.word(),
-            conclusions.len()
+            all.verdict().word(),
+            summaries.len()
         ))?;
     }
-    let mut exit_code = ExitCode::from(worst.verdict.exit_code());
+    let mut exit_code = ExitCode::from(all.verdict().exit_code());
     let junit_error = junit.and_then(Result::err).map(CommandError::from);
     for error in junit_error
         .into_iter()
@@ -113,85 +115,59 @@ pub(in crate::commands) fn merge(arguments: &MergeArgs) -> CommandResult<ExitCod
     {
         let of_error = print_error(&error);
         // A file that could not be written must not hide a failure.
-        if worst.verdict != Verdict::Failed {
+        if all.verdict() != Verdict::Failed {
             exit_code = of_error;
         }
     }
     Ok(exit_code)
 }
 
-/// Describes what each shard has contributed to a test.
-fn shard_lines(shards: &Shards, test: usize) -> Vec<String> {
-    let lines = shards.own.values().map(|attempts| {
-        let record = &counted_attempt(attempts, test).record;
-        let result = &record.tests[test].result;
-        let mut line = format!(
-            "shard {}: {} of {} passed",
-            record.shard,
-            result.count(Verdict::Passed),
-            counted(result.episodes.len(), "episode", "episodes")
-        );
-        if result.has_failed() {
-            line += &format!(", {} failed", result.count(Verdict::Failed));
-        }
-        if attempts.len() > 1 {
-            line += &format!(" (one of {} attempts)", attempts.len());
-        }
-        line
-    });
-    lines.collect()
-}
-
 /// Adds the suite `NAME episodes`, with a case for each episode that was not cancelled.
-fn add_episodes(junit: &Junit, conclusion: &Conclusion<'_>) {
-    let result = conclusion.result;
-    if result.count(Verdict::Interrupted) == result.episodes.len() {
+fn add_episodes(junit: &Junit, summary: &Summary<'_>) {
+    let result = summary.result;
+    let mut episodes = Vec::from_iter(&result.episodes);
+    episodes.retain(|episode| episode.verdict != Verdict::Interrupted);
+    if episodes.is_empty() {
         return;
     }
-    let mut listener = junit.listener(&format!("{} episodes", conclusion.name));
-    let mut send = |event| {
-        listener(&TimedEvent {
-            at_ms: 0.0,
-            event,
-            details: EventDetails::default(),
-        })
-    };
-    for episode in &result.episodes {
+    let mut listener = junit.listener(&format!("{} episodes", summary.name));
+    for episode in episodes {
+        let conclusion = episode.conclusion();
         let outcome = match episode.verdict {
-            Verdict::Interrupted => continue,
             Verdict::Passed => StepOutcome::Passed,
             verdict => {
-                let lines = episode
-                    .message
-                    .clone()
-                    .into_iter()
-                    .chain(episode.replay(lossy));
-                StepOutcome::Failed {
-                    verdict,
-                    message: Vec::from_iter(lines).join("\n"),
-                }
+                let mut message = conclusion.to_string();
+                message.extend(episode.replay(lossy).map(|line| format!("\n{line}")));
+                StepOutcome::Failed { verdict, message }
             }
         };
-        send(Event::StepEnded {
-            step: episode.name(),
-            outcome,
-            duration_ms: episode.duration_ms,
+        listener(&TimedEvent {
+            at_ms: 0.0,
+            event: Event::StepEnded {
+                step: episode.name(),
+                outcome,
+                duration_ms: episode.duration_ms,
+            },
+            details: EventDetails {
+                conclusion,
+                ..EventDetails::default()
+            },
         });
     }
-    // The hunt's own suite has its verdict.
-    send(Event::RunEnded {
-        verdict: Verdict::Passed,
-        message: None,
-        duration_ms: result.duration_ms,
-    });
+    // The hunt's own suite has its conclusion and its properties.
+    listener(&TimedEvent::run_ended(
+        &Conclusion::default(),
+        &Properties::default(),
+        result.duration_ms,
+    ));
 }
 
 /// Writes `verdict.json`, and the page that shows it.
 fn write_report(
     output: &Path,
     shards: &Shards,
-    conclusions: &[Conclusion<'_>],
-    worst: &Conclusion<'_>,
+    summaries: &[Summary<'_>],
+    all: &Conclusion,
 ) -> io::Result<()> {
     if is_run(output) {
         return Err(io::Error::other(
@@ -203,47 +179,47 @@ fn write_report(
     }
     fs::create_dir_all(output)?;
     let output = output.canonicalize()?;
-    let tests = conclusions.iter().enumerate();
-    let tests = tests.map(|(test, one)| test_document(one, &shard_lines(shards, test), &output));
+    let tests = summaries.iter().enumerate();
+    let tests = tests.map(|(test, one)| test_document(one, &shards.describe(test), &output));
     let first = shards.first();
     let document = json!({
-        "verdict": worst.verdict,
-        "exit_code": worst.verdict.exit_code(),
-        "message": worst.message,
+        "exit_code": all.verdict().exit_code(),
         "hunt_id": first.map(|first| &first.hunt_id),
         "seed": first.map(|first| first.seed),
         "flags": first.map(|first| &first.flags),
         "tests": Vec::from_iter(tests),
     });
+    let document = with_conclusion(document, all);
     fs::write(output.join("verdict.json"), format!("{document:#}\n"))?;
     fs::write(output.join(REPORT), mvm_report::render_hunt(&document))
 }
 
-fn test_document(conclusion: &Conclusion<'_>, shards: &[String], output: &Path) -> Value {
+fn test_document(summary: &Summary<'_>, shards: &[String], output: &Path) -> Value {
     let show = |path: &Path| lossy(&relative(path, output));
-    let episodes = conclusion.result.episodes.iter().map(|episode| {
+    let result = summary.result;
+    let describe = |episode: &Episode, is_repeated: bool| {
         let report = episode.directory.join(REPORT);
-        json!({
+        let document = json!({
             "name": episode.name(),
-            "verdict": episode.verdict,
-            "message": episode.message,
+            "repeated": is_repeated,
             "duration_ms": episode.duration_ms,
             "known_failures": episode.known_failures,
             "report": report.is_file().then(|| show(&report)),
-        })
-    });
-    json!({
-        "name": conclusion.name,
-        "verdict": conclusion.verdict,
-        "message": conclusion.message,
-        "explanation": conclusion.worst.map(|worst| &worst.explanation),
-        "replay": conclusion.worst.and_then(|worst| worst.replay(show)),
-        "remarks": conclusion.remarks(),
-        "coverage": conclusion.result.coverage,
-        "properties": conclusion.result.properties,
+        });
+        with_conclusion(document, &episode.conclusion())
+    };
+    let counted = result.episodes.iter().map(|it| describe(it, false));
+    let repeated = result.repeated.iter().map(|it| describe(it, true));
+    let document = json!({
+        "name": summary.name,
+        "explanation": summary.worst.map(|worst| &worst.explanation),
+        "replay": summary.worst.and_then(|worst| worst.replay(show)),
+        "coverage": result.coverage,
+        "properties": result.properties,
         "shards": shards,
-        "episodes": Vec::from_iter(episodes),
-    })
+        "episodes": Vec::from_iter(counted.chain(repeated)),
+    });
+    with_conclusion(document, &summary.conclusion)
 }
 
 /// Returns the way from the canonical `base` to `path`, or `path` itself if it does not exist.

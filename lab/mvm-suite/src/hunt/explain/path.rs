@@ -5,7 +5,8 @@ use std::time::Duration;
 use mvm_lab_core::simulation::{Change, Moment, OriginalRun};
 use mvm_workload_core::{branch::FaultChange, record::Record};
 
-pub(super) fn branch_path(
+/// Returns the path of a branch that leaves the original at `at_ms`.
+pub fn branch_path(
     original: &OriginalRun,
     workload: Option<&Record>,
     at_ms: u64,

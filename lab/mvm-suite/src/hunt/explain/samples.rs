@@ -40,16 +40,20 @@ struct Pass {
 
 /// The end of a branch, compared with the original failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BranchOutcome {
+pub enum BranchOutcome {
+    /// It failed in the same way.
     Same,
+    /// It failed in another way.
     Other,
+    /// It passed.
     Passed,
+    /// It neither passed nor failed.
     Unknown,
 }
 
 /// The outcomes of the branches from one time.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Sample {
+pub struct Sample {
     pub(super) at_ms: u64,
     pub(super) same: u32,
     pub(super) other: u32,
@@ -74,20 +78,22 @@ impl Sample {
 }
 
 /// All samples of a run.
-pub(super) struct Samples {
+pub struct Samples {
     pub(super) end_ms: u64,
     by_time: BTreeMap<u64, Sample>,
 }
 
 impl Samples {
-    pub(super) const fn new(end_ms: u64) -> Samples {
+    /// Begins the search in a run of this length.
+    pub const fn new(end_ms: u64) -> Samples {
         Samples {
             end_ms,
             by_time: BTreeMap::new(),
         }
     }
 
-    pub(super) fn add(&mut self, at_ms: u64, outcome: BranchOutcome) {
+    /// Counts a branch.
+    pub fn add(&mut self, at_ms: u64, outcome: BranchOutcome) {
         let sample = self.by_time.entry(at_ms).or_default();
         sample.at_ms = at_ms;
         match outcome {
@@ -99,12 +105,12 @@ impl Samples {
     }
 
     /// Returns the samples, the earliest first.
-    pub(super) fn all(&self) -> Vec<Sample> {
+    pub fn all(&self) -> Vec<Sample> {
         self.by_time.values().copied().collect()
     }
 
     /// Returns the time and the number of each branch to run next; none when the search is over.
-    pub(super) fn next_round(&self) -> Vec<(u64, u32)> {
+    pub fn next_round(&self) -> Vec<(u64, u32)> {
         let rises = self.rises();
         for pass in &PASSES {
             let grid = GRID.map(|eighths| self.end_ms * eighths / 8);

@@ -26,16 +26,23 @@ pub(super) enum FindingKind {
 
 /// A statement about an interval of the run.
 #[derive(Debug, Serialize)]
-pub(super) struct Finding {
+pub struct Finding {
     pub(super) kind: FindingKind,
-    pub(super) from_ms: u64,
-    pub(super) to_ms: u64,
+    /// The start of the interval.
+    pub from_ms: u64,
+    /// Its end.
+    pub to_ms: u64,
     pub(super) text: String,
     /// The original run's faults and events in the interval.
-    pub(super) events: Vec<String>,
+    pub events: Vec<String>,
 }
 
 impl Finding {
+    /// Returns whether it says anything about the failure.
+    pub fn is_conclusive(&self) -> bool {
+        self.kind != FindingKind::Inconclusive
+    }
+
     const fn new(kind: FindingKind, from_ms: u64, to_ms: u64, text: String) -> Finding {
         Finding {
             kind,
@@ -48,7 +55,7 @@ impl Finding {
 }
 
 /// Returns at least one finding, without events.
-pub(super) fn of(samples: &Samples) -> Vec<Finding> {
+pub fn of(samples: &Samples) -> Vec<Finding> {
     let all = samples.all();
     let last = certainty(&all, samples.end_ms);
     let likely = likelihood(&all).filter(|likely| match last.kind {
@@ -154,12 +161,13 @@ fn caveat(sample: &Sample) -> String {
     )
 }
 
-pub(super) fn time(ms: u64) -> String {
+/// Formats a time of the run.
+pub fn time(ms: u64) -> String {
     format!("{:.3} s", ms as f64 / 1000.0)
 }
 
 /// Returns the table of samples, and the findings below it.
-pub(super) fn text(samples: &[Sample], findings: &[Finding]) -> String {
+pub fn text(samples: &[Sample], findings: &[Finding]) -> String {
     let mut text = "\n      from  same failure  other failure  passed  unknown  share\n".to_owned();
     for sample in samples {
         let share = match sample.decided() {

@@ -7,23 +7,24 @@ use std::{
 };
 
 use mvm_lab_core::runs_directory::SHARD_FILE;
-use mvm_text::{listed, quoted};
+use mvm_text::{counted, listed, quoted};
 use mvm_verdict::Verdict;
 
-use super::super::{
-    hunt_result::{Episode, HuntResult},
+use super::{
+    directories::{children, find_shards, has_failed},
+    episode::Episode,
+    result::HuntResult,
     shard::ShardRecord,
 };
-use crate::commands::latest::{children, find_shards, has_failed};
 
 /// A message lists this many missing shards.
 const MISSING_MAX: usize = 50;
 
 /// One execution of a shard.
-pub(super) struct Attempt {
+struct Attempt {
     /// Canonical.
-    pub(super) directory: PathBuf,
-    pub(super) record: ShardRecord,
+    directory: PathBuf,
+    record: ShardRecord,
 }
 
 impl Attempt {
@@ -62,22 +63,26 @@ impl Attempt {
 
 /// All that was found in the directories of a merge.
 #[derive(Default)]
-pub(super) struct Shards {
+pub struct Shards {
     /// The hunt's own attempts by index, the oldest first.
-    pub(super) own: BTreeMap<u32, Vec<Attempt>>,
+    own: BTreeMap<u32, Vec<Attempt>>,
     /// The problems that concern all tests.
     problems: Vec<String>,
 }
 
 /// The sum of all shards for one test.
-pub(super) struct Sum {
-    pub(super) name: String,
-    pub(super) result: HuntResult,
-    pub(super) problems: Vec<String>,
+pub struct Sum {
+    /// The test's name.
+    pub name: String,
+    /// The sum of the attempts that count.
+    pub result: HuntResult,
+    /// The reasons why the sum may not be the whole hunt.
+    pub problems: Vec<String>,
 }
 
 impl Shards {
-    pub(super) fn read(roots: &[PathBuf], hunt_id: Option<&str>) -> Shards {
+    /// Reads all shards below `roots`. Without `hunt_id`, the newest shard determines the hunt.
+    pub fn read(roots: &[PathBuf], hunt_id: Option<&str>) -> Shards {
         let mut shards = Shards::default();
         for root in roots {
             if let Err(error) = fs::read_dir(root) {
@@ -126,7 +131,7 @@ impl Shards {
     }
 
     /// Returns a record with the settings of the hunt.
-    pub(super) fn first(&self) -> Option<&ShardRecord> {
+    pub fn first(&self) -> Option<&ShardRecord> {
         self.own
             .values()
             .flatten()
@@ -135,7 +140,7 @@ impl Shards {
     }
 
     /// Returns the sum of each test, or an empty one if there is no shard.
-    pub(super) fn sums(&self) -> Vec<Sum> {
+    pub fn sums(&self) -> Vec<Sum> {
         let Some(first) = self.first() else {
             return vec![self.sum(0, "mvm-ci merge")];
         };
@@ -143,6 +148,28 @@ impl Shards {
         tests
             .map(|(number, test)| self.sum(number, &test.name))
             .collect()
+    }
+
+    /// Describes what each shard has contributed to a test.
+    pub fn describe(&self, test: usize) -> Vec<String> {
+        let lines = self.own.values().map(|attempts| {
+            let record = &counted_attempt(attempts, test).record;
+            let result = &record.tests[test].result;
+            let mut line = format!(
+                "shard {}: {} of {} passed",
+                record.shard,
+                result.passed(),
+                counted(result.episodes.len(), "episode", "episodes")
+            );
+            if result.has_failed() {
+                line += &format!(", {} failed", result.failed());
+            }
+            if attempts.len() > 1 {
+                line += &format!(" (one of {} attempts)", attempts.len());
+            }
+            line
+        });
+        lines.collect()
     }
 
     fn sum(&self, test: usize, name: &str) -> Sum {
@@ -189,7 +216,7 @@ impl Shards {
 }
 
 /// Returns the latest attempt, unless an earlier one failed: a retry must not hide a failure.
-pub(super) fn counted_attempt(attempts: &[Attempt], test: usize) -> &Attempt {
+fn counted_attempt(attempts: &[Attempt], test: usize) -> &Attempt {
     attempts
         .iter()
         .max_by_key(|attempt| attempt.record.tests[test].result.has_failed())

@@ -1,11 +1,6 @@
 //! `mvm-ci explain`: branches a failed deterministic run at several times, and reports when its
 //! failure became certain.
 
-mod failure;
-mod findings;
-mod path;
-mod samples;
-
 use std::{
     fs,
     io::{self, Write as _},
@@ -24,16 +19,18 @@ use mvm_lab_core::{
     simulation::{OriginalRun, Plan, SavedStates},
 };
 use mvm_machine_core::status::Status;
+use mvm_suite::hunt::{
+    directories::has_failed,
+    explain::{
+        BranchOutcome, FailureSignature, Sample, Samples, branch_path,
+        findings::{self, Finding},
+    },
+};
 use mvm_text::{counted, duration::show, listed, quoted};
 use mvm_verdict::Verdict;
 use mvm_workload_core::record::Record;
 use serde::Serialize;
 
-use self::{
-    failure::FailureSignature,
-    findings::{Finding, FindingKind},
-    samples::{BranchOutcome, Sample, Samples},
-};
 use super::{
     latest,
     replay::{self, RunRoot},
@@ -107,7 +104,7 @@ pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<ExitCod
     let folder = &arguments.folder;
     let original = OriginalRun::read(folder)?
         .ok_or_else(|| Refusal::NotDeterministic(quoted(folder.display()).to_string()))?;
-    let end = original.duration().filter(|_| latest::has_failed(folder));
+    let end = original.duration().filter(|_| has_failed(folder));
     let mut samples = Samples::new(milliseconds(end.ok_or(Refusal::NotFailed)?));
     let root = RunRoot::load(&original, folder, arguments.test.as_deref(), None)?;
     let runs = scratch::folder().context("could not create a temporary directory")?;
@@ -205,7 +202,7 @@ impl Explainer<'_> {
                 anyhow::Error::msg(report.conclusion.message().unwrap_or_default()),
             )),
             _ if replayed.is_some_and(|run| run.has_course_of(&self.original)) => {
-                Ok(Some(FailureSignature::of(&report)?))
+                Ok(Some(FailureSignature::of(&report)))
             }
             verdict => Err(Refusal::Irreproducible(verdict.word()).into()),
         }
@@ -220,7 +217,7 @@ impl Explainer<'_> {
     ) -> CommandResult<Option<(u64, BranchOutcome)>> {
         let seed =
             mvm_clock::derive_seed(self.original.seed().0, &format!("explain {at_ms} {number}"));
-        let path = path::branch_path(&self.original, self.workload.as_ref(), at_ms, seed);
+        let path = branch_path(&self.original, self.workload.as_ref(), at_ms, seed);
         let plan = Plan {
             path,
             states: Some(self.states.clone()),
@@ -286,9 +283,7 @@ fn publish(arguments: &ExplainArgs, samples: &Samples, ending: Ending) -> Comman
     for finding in findings.iter_mut().filter(|one| one.from_ms < one.to_ms) {
         finding.events = mvm_report::describe_interval(folder, finding.from_ms, finding.to_ms);
     }
-    let is_conclusive = findings
-        .iter()
-        .any(|one| one.kind != FindingKind::Inconclusive);
+    let is_conclusive = findings.iter().any(Finding::is_conclusive);
     let samples = samples.all();
     run::print_text(arguments.json, &findings::text(&samples, &findings))?;
     let line = serde_json::to_string(&Explanation {
