@@ -6,6 +6,7 @@ import random
 import socket
 import struct
 import sys
+from http.client import HTTPConnection, HTTPException
 
 UPGRADE = b"Connection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: " + b"A" * 22
 EXECUTE, CONSISTENT, LOCAL = 0, 3, 8
@@ -41,6 +42,9 @@ for op in map(json.loads, sys.stdin):
     f, outcome, node = op["f"], "fail", cluster["node"] if op["f"] == "ready" else nodes[0]
     try:
         assert f in SQL, "unsupported"
+        if f == "ready":  # A node whose Raft has stopped still answers local queries.
+            (probe := HTTPConnection(cluster["nodes"][node], timeout=3)).request("GET", "/ready")
+            assert (response := probe.getresponse()).status == 200, response.read().decode()
         if connected != node:
             stream = socket.create_connection(cluster["nodes"][node].split(":"), 3).makefile("rwb")
             stream.write(b"GET /stream/sqlite HTTP/1.1\r\nHost: hiqlite\r\n" + UPGRADE + b"==\r\n\r\n")
@@ -55,6 +59,6 @@ for op in map(json.loads, sys.stdin):
         rows, cell = query(SQL[f][0], SQL[f][1].format(**op))
         connected, value = node, {"read": cell if rows else None, "leader": node}.get(f)
         print(json.dumps({"type": "fail" if f == "cas" and not rows else "ok", "value": value, "node": node}))
-    except (OSError, ValueError, AssertionError) as error:
+    except (OSError, ValueError, AssertionError, HTTPException) as error:
         connected, nodes = None, nodes[1:] + nodes[:1]
         print(json.dumps({"type": outcome, "error": str(error), "node": node}))

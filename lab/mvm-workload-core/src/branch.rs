@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use mvm_lab_core::scenario::Outcome;
+use mvm_lab_core::scenario::{Failure, Outcome};
 use mvm_machine_core::stepping::Conductor;
+use mvm_verdict::Code;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{failure::unknown, faults::PlannedFault, hunt::Episode};
+use crate::{faults::PlannedFault, hunt::Episode};
 
 /// The branch point after the set-up and the clients' first operations. A change of the leader, the
 /// first test command and the first fault come later.
@@ -69,9 +70,12 @@ impl ChangeReader {
             return Ok(None);
         };
         self.taken += 1;
-        serde_json::from_value(value)
-            .map(Some)
-            .map_err(|error| unknown(format!("could not read the run's path: {error}")))
+        serde_json::from_value(value).map(Some).map_err(|error| {
+            Failure::new(
+                Code::TestError,
+                format!("could not read the run's path: {error}"),
+            )
+        })
     }
 
     pub(crate) fn is_due(&self) -> bool {

@@ -26,7 +26,6 @@ pub mod coverage;
 pub mod faults;
 pub mod generator;
 pub mod hunt;
-pub mod incidents;
 pub mod load;
 pub mod record;
 pub mod shrink;
@@ -36,7 +35,6 @@ pub mod totals;
 mod commands;
 mod dataset;
 mod failed_service;
-mod failure;
 mod lost_writes;
 mod nemesis;
 #[cfg(test)]

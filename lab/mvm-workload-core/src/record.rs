@@ -6,18 +6,23 @@
 use std::{collections::BTreeMap, io, path::Path};
 
 use mvm_check_core::checkers::{Level, Settings, Validity};
-use mvm_lab_core::{container::images, fault::NemesisKind};
+use mvm_lab_core::{
+    container::images,
+    fault::NemesisKind,
+    observe::{Incident, IncidentKind},
+};
 use mvm_property::{PROPERTIES_FILE, Properties, Status};
 use mvm_text::counted;
 use mvm_topology::{Selection, WorkloadKind};
+use mvm_verdict::{Code, Conclusion, Effect, Evidence};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::{
-    checker::{HistoryVerdict, run_settings},
+    checker::run_settings,
     coverage::Coverage,
     faults::{PlannedFault, Target},
-    incidents::{Incident, IncidentKind},
+    load::Dequeues,
     spec::Spec,
     totals::RunTotals,
 };
@@ -58,6 +63,9 @@ pub struct Record {
     /// Whether an element may be delivered more than once.
     #[serde(default)]
     pub at_least_once: bool,
+    /// The dequeues of a queue workload before its final reads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dequeues: Option<Dequeues>,
     /// The number of clients.
     pub clients: u16,
     /// The duration of the fault phase, on the schedule's clock.
@@ -80,6 +88,9 @@ pub struct Record {
     pub coverage: Option<Coverage>,
     /// The kind of violation, if there was one.
     pub broken: Option<ViolationKind>,
+    /// The code of that violation, if it is one only because the topology denies it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub denied: Option<Code>,
     /// The violated property that `replay` and `shrink` look for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub property: Option<String>,
@@ -103,11 +114,11 @@ pub struct Record {
 pub enum ViolationKind {
     /// No correct system produces the history, or what `setup` created is gone.
     Safety,
-    /// The system did not recover after the faults.
+    /// The system or one of its members did not recover after the faults.
     Liveness,
     /// A service ended by a crash signal or a panic.
     Crash,
-    /// A service exited with an error, which the topology declares a failure.
+    /// A service exited with an error, or something else happened that the topology denies.
     Exit,
     /// A machine logged a line that the topology forbids.
     ForbiddenLog,
@@ -116,16 +127,24 @@ pub enum ViolationKind {
 }
 
 impl ViolationKind {
-    /// Returns the violation that an incident is, if it fails the run.
-    pub(crate) fn of(incident: &Incident) -> Option<ViolationKind> {
-        match incident.kind {
-            IncidentKind::Crash => incident.fails.then_some(ViolationKind::Crash),
-            IncidentKind::Exit => incident.fails.then_some(ViolationKind::Exit),
-            IncidentKind::ForbiddenLog => Some(ViolationKind::ForbiddenLog),
-            IncidentKind::Panic
-            | IncidentKind::OutOfMemory
-            | IncidentKind::Kernel
-            | IncidentKind::Machine => None,
+    /// Returns the kind of a workload's violation, given that this evidence has failed the run.
+    pub fn of(evidence: &Evidence) -> Option<ViolationKind> {
+        match evidence.code {
+            Code::LostData | Code::Anomaly | Code::StreamGap => Some(ViolationKind::Safety),
+            Code::NoRecovery | Code::MemberDown => Some(ViolationKind::Liveness),
+            Code::Property => Some(ViolationKind::Property),
+            Code::Crash | Code::ExpectedCrash => Some(ViolationKind::Crash),
+            Code::ForbiddenLog => Some(ViolationKind::ForbiddenLog),
+            other => other.is_configurable().then_some(ViolationKind::Exit),
+        }
+    }
+
+    const fn incident(self) -> Option<IncidentKind> {
+        match self {
+            ViolationKind::Crash => Some(IncidentKind::Crash),
+            ViolationKind::Exit => Some(IncidentKind::Exit),
+            ViolationKind::ForbiddenLog => Some(IncidentKind::ForbiddenLog),
+            ViolationKind::Safety | ViolationKind::Liveness | ViolationKind::Property => None,
         }
     }
 }
@@ -185,12 +204,32 @@ impl Record {
             exercised: None,
             coverage: None,
             broken: None,
+            denied: None,
+            dequeues: None,
             property: None,
             violated: Vec::new(),
             lost: None,
             exits: Vec::new(),
             spans_ms: Vec::new(),
         }
+    }
+
+    /// Notes the violation that `replay` and `shrink` look for.
+    pub(crate) fn conclude(&mut self, conclusion: &Conclusion) {
+        let failures = conclusion
+            .findings()
+            .iter()
+            .filter(|it| it.effect == Effect::Failed);
+        let mut failures = failures.map(|finding| &finding.evidence);
+        // An exit is more often the cause of a failed recovery than its consequence.
+        let cause = failures
+            .clone()
+            .min_by_key(|it| matches!(ViolationKind::of(it), None | Some(ViolationKind::Liveness)));
+        self.broken = cause.and_then(ViolationKind::of);
+        self.denied = cause.map(|it| it.code).filter(|code| !code.is_harm());
+        let property = failures.find(|it| it.code == Code::Property);
+        self.property = property.and_then(|it| it.subject.clone());
+        self.lost = self.lost.filter(|_| self.broken.is_some());
     }
 
     /// Reads the file of a run folder.
@@ -261,9 +300,10 @@ impl Record {
         if let Some(property) = &original.property {
             return self.violated.contains(property);
         }
-        let is_cause = |exit: &&Incident| exit.fails && ViolationKind::of(exit) == original.broken;
+        let kind = original.broken.and_then(ViolationKind::incident);
+        let is_cause = |exit: &&Incident| exit.fails && Some(exit.kind) == kind;
         let Some(cause) = original.exits.iter().find(is_cause) else {
-            return self.broken == original.broken;
+            return (self.broken, self.denied) == (original.broken, original.denied);
         };
         self.exits.iter().filter(is_cause).any(|exit| {
             exit.service == cause.service
@@ -354,36 +394,11 @@ pub fn excerpt(explanation: &[String], findings: &Value, lines_max: usize) -> Ve
     lines
 }
 
-/// Writes the checker's result to `verdict.json`, to which the runner adds its own verdict.
-pub(crate) fn write_verdict(
-    folder: &Path,
-    verdict: &HistoryVerdict,
-    findings: &Value,
-    exits: &[Incident],
-) -> io::Result<()> {
-    let mut document = json!({
-        "validity": verdict.validity.to_string(),
-        "reason": verdict.reason,
-        "operations": verdict.operations,
-        "explanation": verdict.explanation,
-    });
-    if !findings.is_null() {
-        document["findings"] = findings.clone();
-    }
-    if !exits.is_empty() {
-        document["exits"] = json!(exits);
-    }
-    std::fs::write(folder.join(VERDICT), format!("{document:#}\n"))
-}
-
-/// Begins the `verdict.json` of a run without a history.
-pub(crate) fn write_exits(folder: &Path, exits: &[Incident]) -> io::Result<()> {
-    std::fs::write(folder.join(VERDICT), json!({ "exits": exits }).to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use mvm_property::{Assertion, Kind, Rules};
+    use mvm_verdict::{Policy, Rule, Scope, decide};
+    use serde_json::json;
 
     use super::*;
     use crate::faults::Action;
@@ -498,20 +513,37 @@ mod tests {
     }
 
     #[test]
-    fn what_the_judge_said_can_be_asked_for() {
+    fn the_validity_of_a_finished_run_is_read() {
         let folder = tempfile::tempdir().unwrap();
         assert!(!was_valid(folder.path()));
-        for (validity, expected) in [
-            (Validity::Valid, true),
-            (Validity::Unknown, false),
-            (Validity::Invalid, false),
-        ] {
-            let verdict = HistoryVerdict {
-                validity,
-                ..HistoryVerdict::unknown("?".to_owned())
-            };
-            write_verdict(folder.path(), &verdict, &Value::Null, &[]).unwrap();
-            assert_eq!(was_valid(folder.path()), expected);
-        }
+        std::fs::write(folder.path().join(VERDICT), r#"{"validity": "valid"}"#).unwrap();
+        assert!(was_valid(folder.path()));
+    }
+
+    #[test]
+    fn a_denied_code_is_repeated_only_by_itself_and_excused_harm_is_no_violation() {
+        let rules = [Code::Panic, Code::OutOfMemory].map(|code| Rule {
+            code,
+            name: None,
+            level: mvm_verdict::Level::Deny,
+            is_of_workload: false,
+        });
+        let policy = Policy {
+            rules: rules.into(),
+            ..Policy::default()
+        };
+        let run = |codes: &[Code]| {
+            let evidence = Vec::from_iter(codes.iter().map(|code| Evidence::new(*code, "")));
+            let mut record = Record::parse(VERSION_1.as_bytes()).unwrap();
+            record.conclude(&decide(&evidence, &policy, Scope::Whole));
+            record
+        };
+        let leak = run(&[Code::OutOfMemory]);
+        assert!(
+            leak.has_failure() && run(&[Code::OutOfMemory, Code::NoRecovery]).fails_like(&leak)
+        );
+        assert!(!run(&[Code::Panic]).fails_like(&leak));
+        assert!(run(&[Code::Anomaly]).fails_like(&run(&[Code::LostData])));
+        assert!(!run(&[Code::Anomaly, Code::VolumeLimit]).has_failure());
     }
 }

@@ -217,19 +217,21 @@ for line in sys.stdin:
 "#;
     test.write("client.py", client);
     let said = test.expect("test .", 1, "61 acknowledged writes were lost; ");
-    assert!(
-        said.contains("; also, the system did not recover"),
-        "{said}"
-    );
+    assert!(said.contains("also, the system did not recover"), "{said}");
     assert_eq!(test.saved(&test.run_of(&said))["lost"], 61);
 }
 
 #[test]
-fn a_failed_recovery_on_a_starved_host_is_unknown() {
+fn a_starved_host_excuses_timeouts_but_not_prompt_errors() {
     // The client takes the processor from the program that runs it.
     let bug = r#"if count > 1 or os.path.exists("down"): open("down", "w"); os.kill(os.getppid(), 19); time.sleep(0.5); os.kill(os.getppid(), 18); answer = {"type": "fail", "error": "slow"}"#;
-    let test = Test::new(&TOPOLOGY.replace("2m", "1s"), bug);
-    test.expect("test .", 3, "waited for a host CPU");
+    for (seconds, code, words) in [
+        ("1.5", 3, "waited for a host CPU"),
+        ("0.2", 1, "one was unavailable (slow)"),
+    ] {
+        let test = Test::new(&TOPOLOGY.replace("2m", "1s"), &bug.replace("0.5", seconds));
+        test.expect("test .", code, words);
+    }
 }
 
 #[test]

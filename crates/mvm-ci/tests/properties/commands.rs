@@ -59,6 +59,9 @@ fn nothing_of_a_killed_driver_runs_beside_the_last_command() {
     let name = "command eventually_alone completes";
     assert_eq!(ran.property(name)["status"], "passed");
     assert!(!ran.0.contains(name), "a single run names only failures");
+    project
+        .run("mvm-ci test . --for 1s --jobs 1", 3)
+        .has("no faults were injected");
 }
 
 /// A container without templates, which reports `setup_complete` in `file` and then runs `script`.

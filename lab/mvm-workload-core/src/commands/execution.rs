@@ -80,8 +80,8 @@ impl Disturbance {
             Activity::Damaging => self.is_damaged = true,
             Activity::FillingDisk => self.is_full = true,
             Activity::DisksFreed => (self.is_full, self.other) = (false, Some(Instant::now())),
-            Activity::LosingPower => self.other = Some(Instant::now()),
-            Activity::Killing(_) => self.killed = Some(Instant::now()),
+            Activity::LosingPower | Activity::ShuttingDown => self.other = Some(Instant::now()),
+            Activity::Killing(_) | Activity::Stopping(_) => self.killed = Some(Instant::now()),
             _ => {}
         }
     }

@@ -11,13 +11,14 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use mvm_clock::{Watched, sleep, timeout};
 use mvm_lab_core::{
     ExitStatus,
-    scenario::{Outcome, Run},
+    scenario::{Failure, Outcome, Run},
 };
 use mvm_machine_core::status::Status;
 use mvm_property::{Assertion, Kind};
 use mvm_text::{counted, duration::show, listed};
 use mvm_topology::CommandPrefix::{Anytime, Eventually, Finally, First, SingletonDriver};
 use mvm_topology::Container;
+use mvm_verdict::{Code, Evidence};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -26,7 +27,6 @@ use super::{
     schedule::{Ending, Schedule, Start},
     templates::{Command, Templates},
 };
-use crate::failure::unknown;
 
 /// The default properties of each command: the words after its name, and the kind. Each is listed
 /// once the one before it was reached.
@@ -57,6 +57,7 @@ struct RunnerState {
     failures: u64,
     /// The reason why a command cannot be run.
     invalid: Option<String>,
+    gaps: Vec<Evidence>,
 }
 
 impl<'a> CommandRunner<'a> {
@@ -84,6 +85,7 @@ impl<'a> CommandRunner<'a> {
                 interruptions: 0,
                 failures: 0,
                 invalid: None,
+                gaps: Vec::new(),
             }),
             ended: Watched::default(),
         };
@@ -98,7 +100,10 @@ impl<'a> CommandRunner<'a> {
         self.run_alone(allowed, "setup in [workload]").await?;
         match self.state.lock().failures {
             0 => Ok(()),
-            _ => Err(unknown("the first_ command failed, so no driver ran")),
+            _ => Err(Failure::new(
+                Code::TestError,
+                "the first_ command failed, so no driver ran",
+            )),
         }
     }
 
@@ -162,23 +167,29 @@ impl<'a> CommandRunner<'a> {
         self.executor.is_killing.set(true);
         let is_idle = |state: &RunnerState| state.schedule.running().next().is_none();
         let killed = timeout(KILL_TIMEOUT, self.until(is_idle)).await;
-        killed.map_err(|_| unknown("a test command could not be killed"))?;
+        killed.map_err(|_| Failure::new(Code::LabError, "a test command could not be killed"))?;
         self.executor.is_killing.set(false);
         self.check_valid()?;
         self.check_containers().await?;
         {
-            let schedule = &mut self.state.lock().schedule;
+            let RunnerState { schedule, gaps, .. } = &mut *self.state.lock();
             if !schedule.has_driven() {
-                return Err(unknown("no driver started, because its machine was down"));
+                let text = "no driver started, because its machine was down";
+                return Err(Failure::new(Code::TestNotRun, text));
             }
             schedule.conclude();
             let has_finally = self.commands.iter().any(|other| other.prefix == Finally);
             if has_finally && schedule.alone().is_none() {
-                self.run
-                    .remark("no finally_ command ran, because another command was interrupted");
+                let text = "no finally_ command ran, because another command was interrupted";
+                gaps.push(Evidence::new(Code::MissingOperation, text).about("finally_"));
             }
         }
         self.run_alone(allowed, "recovery in [faults]").await
+    }
+
+    /// Returns what [`Self::finish`] had to leave out.
+    pub(crate) fn gaps(&self) -> Vec<Evidence> {
+        self.state.lock().gaps.clone()
     }
 
     pub(crate) fn summary(&self) -> String {
@@ -223,8 +234,9 @@ impl<'a> CommandRunner<'a> {
         let ended = self.until(|state| awaited(state).is_empty());
         if timeout(allowed, ended).await.is_err() {
             let names = listed(awaited(&self.state.lock()));
-            self.run
-                .remark(format!("killed {limit} after the faults: {names}"));
+            let text = format!("killed {limit} after the faults: {names}");
+            let gap = Evidence::new(Code::PartialCoverage, text).about(names);
+            self.state.lock().gaps.push(gap);
         }
     }
 
@@ -243,14 +255,20 @@ impl<'a> CommandRunner<'a> {
             }
         };
         if timeout(allowed, attempts).await.is_err() {
-            return Err(unknown(format!(
-                "{name} did not end within {limit}; commands.log has its output. If it is only slow, raise {key}"
-            )));
+            return Err(Failure::new(
+                Code::TestError,
+                format!(
+                    "{name} did not end within {limit}; commands.log has its output. If it is only slow, raise {key}"
+                ),
+            ));
         }
         self.check_valid()?;
         match self.state.lock().completions.contains_key(&command) {
             true => Ok(()),
-            false => Err(unknown(format!("{name} was interrupted; see commands.log"))),
+            false => Err(Failure::new(
+                Code::TestError,
+                format!("{name} was interrupted; see commands.log"),
+            )),
         }
     }
 
@@ -350,17 +368,20 @@ impl<'a> CommandRunner<'a> {
                     continue 'commands;
                 }
             }
-            return Err(unknown(format!(
-                "{} could not run, because {} has exited; let its entrypoint end with sleep infinity",
-                command.name, command.programs[0].0
-            )));
+            return Err(Failure::new(
+                Code::TestError,
+                format!(
+                    "{} could not run, because {} has exited; let its entrypoint end with sleep infinity",
+                    command.name, command.programs[0].0
+                ),
+            ));
         }
         Ok(())
     }
 
     fn check_valid(&self) -> Outcome {
         let invalid = self.state.lock().invalid.clone();
-        invalid.map_or(Ok(()), |why| Err(unknown(why)))
+        invalid.map_or(Ok(()), |why| Err(Failure::new(Code::TestError, why)))
     }
 
     async fn until(&self, holds: impl Fn(&RunnerState) -> bool) {

@@ -8,10 +8,9 @@ use mvm_lab_core::{
     machine::Machine,
     scenario::{Failure, Outcome, Run},
 };
-use mvm_text::{listed, quoted};
+use mvm_text::quoted;
 use mvm_topology::{CommandPrefix, Container, TestCommand};
-
-use crate::failure::unknown;
+use mvm_verdict::{Code, Evidence};
 
 const CR: char = '\r';
 const COMMANDS_MAX: usize = 1000;
@@ -29,31 +28,35 @@ pub(super) struct Command {
 pub(crate) struct Templates(pub(super) BTreeMap<String, Vec<Command>>);
 
 impl Templates {
-    /// Searches the machines, unless commands are `named`.
-    pub(crate) async fn find(run: &Run, named: &[TestCommand]) -> Outcome<Templates> {
+    /// Searches the machines, unless commands are `named`. Also returns what will never run.
+    pub(crate) async fn find(
+        run: &Run,
+        named: &[TestCommand],
+    ) -> Outcome<(Templates, Vec<Evidence>)> {
         let mut templates = Templates::default();
         for command in named {
             templates.add("", &command.name, &command.machine, command.run.clone());
         }
         let machines = Vec::from_iter(run.machines().filter(|_| named.is_empty()));
-        let listings = try_join_all(machines.iter().map(|machine| list(run, machine))).await?;
-        let mut ignored = BTreeSet::new();
+        let listings = try_join_all(machines.iter().map(|machine| list(machine))).await?;
+        let (mut ignored, mut exited) = (BTreeSet::new(), Templates::default());
         for (machine, listing) in machines.iter().zip(listings) {
-            ignored.extend(templates.read(machine.name(), &listing).map_err(unknown)?);
+            let name = machine.name();
+            if machine.container().is_some() && machine.has_service_exited(Container::SERVICE).await
+            {
+                // A mistake in a command does not matter where none runs.
+                let _ = exited.read(name, &listing);
+            } else {
+                let read = templates.read(name, &listing);
+                ignored.extend(read.map_err(|why| Failure::new(Code::TestError, why).on(name))?);
+            }
         }
-        if !ignored.is_empty() {
-            let ignored = listed(ignored.iter().take(5).map(quoted));
-            run.remark(format!(
-                "not run for lack of a prefix or template: {ignored}"
-            ));
-        }
+        let mut gaps = templates.gaps(&ignored, &exited);
         templates.0.retain(|name, commands| {
             let has_load = commands.iter().any(|command| command.prefix.meets_faults());
             if !has_load {
-                run.remark(format!(
-                    "not run for lack of a driver: template {}",
-                    quoted(name)
-                ));
+                let text = format!("not run for lack of a driver: template {}", quoted(name));
+                gaps.push(Evidence::new(Code::TestNotRun, text).about(name));
             }
             has_load
         });
@@ -63,7 +66,35 @@ impl Templates {
                 "only the entrypoints and services ran, because no machine has {TEMPLATE_DIRECTORY}"
             ));
         }
-        Ok(templates)
+        Ok((templates, gaps))
+    }
+
+    /// Describes the `ignored` files, and the commands that only `exited` containers have.
+    fn gaps(&self, ignored: &BTreeSet<String>, exited: &Templates) -> Vec<Evidence> {
+        // An executable without a prefix may be a helper.
+        let (helpers, misplaced): (Vec<_>, Vec<_>) =
+            ignored.iter().partition(|path| path.contains('/'));
+        let helpers = helpers
+            .into_iter()
+            .take(5)
+            .map(|path| (Code::PartialCoverage, path));
+        let files = helpers.chain(misplaced.into_iter().map(|path| (Code::TestNotRun, path)));
+        let mut gaps = Vec::from_iter(files.map(|(code, path)| {
+            let text = format!("not run for lack of a prefix or template: {}", quoted(path));
+            Evidence::new(code, text).about(path)
+        }));
+        for Command { name, programs, .. } in exited.commands() {
+            if self.commands().all(|command| command.name != *name) {
+                let machine = &programs[0].0;
+                let text = format!("{name} never ran, because {machine} has exited");
+                gaps.push(
+                    Evidence::new(Code::TestNotRun, text)
+                        .on(machine)
+                        .about(name),
+                );
+            }
+        }
+        gaps
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -152,11 +183,14 @@ async fn refuse_misplaced(run: &Run) -> Outcome {
         if let Ok(output) = output
             && let Some(path) = String::from_utf8_lossy(&output.stdout).lines().next()
         {
-            return Err(unknown(format!(
-                "{} has {}, but no running machine has a driver or an anytime_ command at a path such as {TEMPLATE_DIRECTORY}/main/parallel_driver_load",
-                machine.name(),
-                quoted(path)
-            )));
+            return Err(Failure::new(
+                Code::TestError,
+                format!(
+                    "{} has {}, but no running machine has a driver or an anytime_ command at a path such as {TEMPLATE_DIRECTORY}/main/parallel_driver_load",
+                    machine.name(),
+                    quoted(path)
+                ),
+            ));
         }
     }
     Ok(())
@@ -164,7 +198,7 @@ async fn refuse_misplaced(run: &Run) -> Outcome {
 
 /// Returns `MODE/TEMPLATE/FILE` and a NUL for each file. The mode is `x` if it is executable, `r`
 /// if it is a script with CRLF, and otherwise `-`.
-async fn list(run: &Run, machine: &Machine) -> Outcome<String> {
+async fn list(machine: &Machine) -> Outcome<String> {
     if !machine.is_on().await {
         return Ok(String::new());
     }
@@ -177,16 +211,7 @@ async fn list(run: &Run, machine: &Machine) -> Outcome<String> {
         done"#
     );
     let listing = machine.succeed(&script).await;
-    let listing = listing.map_err(|error| Failure::trouble(&error))?;
-    if machine.container().is_some()
-        && !listing.is_empty()
-        && machine.has_service_exited(Container::SERVICE).await
-    {
-        let name = machine.name();
-        run.remark(format!("{name} has exited, so no test command ran there"));
-        return Ok(String::new());
-    }
-    Ok(listing)
+    listing.map_err(|error| Failure::trouble(&error))
 }
 
 #[cfg(test)]
@@ -204,6 +229,27 @@ mod tests {
         assert_eq!(
             Vec::from_iter(found.map(|command| (command.name.as_str(), command.programs.len()))),
             [("a/first_x.py", 2), ("a/finally_?", 1), ("b/anytime_x", 1)]
+        );
+    }
+
+    #[test]
+    fn a_command_that_no_running_machine_has_is_a_gap_and_a_helper_is_not() {
+        let [mut running, mut exited] = <[Templates; 2]>::default();
+        let ignored = running
+            .read("n1", "x/a/first_x\0x/a/tool\0x/./finally_y")
+            .unwrap();
+        exited.read("init", "x/a/first_x\0x/a/finally_z").unwrap();
+        let gaps = running.gaps(&BTreeSet::from_iter(ignored), &exited);
+        assert_eq!(
+            Vec::from_iter(
+                gaps.iter()
+                    .map(|gap| (gap.code, gap.subject.as_deref().unwrap()))
+            ),
+            [
+                (Code::PartialCoverage, "a/tool"),
+                (Code::TestNotRun, "finally_y"),
+                (Code::TestNotRun, "a/finally_z")
+            ]
         );
     }
 

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use mvm_lab_core::{fault::NemesisKind, scenario::Outcome};
+use mvm_lab_core::{
+    fault::NemesisKind,
+    scenario::{Failure, Outcome},
+};
 use mvm_text::counted;
+use mvm_verdict::{Code, Scope};
 
 use super::Nemesis;
 use crate::{
     branch::FaultChange,
-    failure::unknown,
     faults::{Casting, PlannedFault, Planner, Shape, millis},
 };
 
@@ -50,6 +53,7 @@ impl Nemesis<'_> {
                     (faults, time_ms, kinds)
                 }
             };
+            self.machines.run.set_scope(Scope::Part);
             self.traffic.coverage().forget_missing_faults();
             self.traffic.coverage().expect_faults(&expected, &[]);
             let count = counted(schedule.len(), "fault", "faults");
@@ -99,7 +103,10 @@ impl Nemesis<'_> {
             } else {
                 continue;
             };
-            return Err(unknown(format!("could not continue with {fault}: {why}")));
+            return Err(Failure::new(
+                Code::TestError,
+                format!("could not continue with {fault}: {why}"),
+            ));
         }
         Ok(())
     }

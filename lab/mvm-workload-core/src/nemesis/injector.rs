@@ -3,6 +3,7 @@
 
 mod reservations;
 mod restarts;
+mod supervision;
 mod versions;
 
 use std::{
@@ -17,17 +18,17 @@ use mvm_clock::{Instant, timeout};
 use mvm_lab_core::{
     PowerLoss,
     fault::{Fault, FaultId, NetworkFault},
-    machine::{ClientCut, Guard, Lost, Machine, MachineError, Server},
+    machine::{ClientCut, Guard, Lost, Machine, MachineError, Server, is_refused_start},
     operation::RecordedOperation,
     scenario::{Outcome, Run},
 };
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+pub(crate) use self::supervision::SupervisedService;
 use super::{Traffic, services::Services};
 use crate::{
     faults::{Action, PlannedFault, Site, Sites, Victim, among},
-    incidents::IncidentDetector,
     spec::Spec,
 };
 
@@ -42,13 +43,12 @@ pub(super) struct Injection {
 
 /// Injects and reverts faults on the machines of a run.
 pub(crate) struct FaultInjector<'r> {
-    pub(super) run: &'r Run,
-    pub(super) spec: &'r Spec,
+    pub(crate) run: &'r Run,
+    pub(crate) spec: &'r Spec,
     /// Those that faults hit or clients use.
     machines: Vec<&'r Arc<Machine>>,
     /// Those of a machine are replaced when its version changes.
     services: BTreeMap<String, Mutex<Arc<Services>>>,
-    detector: Arc<Mutex<IncidentDetector>>,
     /// With the further services, and without the kinds that the running system rules out.
     pub(crate) sites: Sites,
     boots_slowly: bool,
@@ -84,6 +84,8 @@ struct InjectorState {
     /// The notes about servers that were not running. One that keeps exiting is reported once per
     /// recovery.
     reported: BTreeSet<String>,
+    /// The number of times that each service had ended and was started again, by machine and name.
+    revivals: BTreeMap<(String, Option<String>), u64>,
     /// The time that the last servers took to listen again, after a kill and after a boot.
     restarts: [Option<Duration>; 2],
     longest_restart: Duration,
@@ -92,38 +94,35 @@ struct InjectorState {
 impl<'r> FaultInjector<'r> {
     /// Finds the services of each machine.
     #[boxed]
-    pub(crate) async fn new(
-        run: &'r Run,
-        spec: &'r Spec,
-        boots_slowly: bool,
-        detector: Arc<Mutex<IncidentDetector>>,
-    ) -> FaultInjector<'r> {
-        let involved = Vec::from_iter(
-            spec.sites
-                .machines()
-                .filter(|site| site.is_target || site.is_server || !site.kinds.is_empty()),
-        );
-        let found = involved.iter().map(|site| async move {
+    pub(crate) async fn new(run: &'r Run, spec: &'r Spec, boots_slowly: bool) -> FaultInjector<'r> {
+        let is_involved = |site: &Site| site.is_target || site.is_server || !site.kinds.is_empty();
+        let sites = Vec::from_iter(spec.sites.machines());
+        let found = sites.iter().map(|site| async move {
             (
                 site.machine.clone(),
                 Services::find(run.machine(&site.machine), site, spec).await,
             )
         });
         let services = BTreeMap::from_iter(join_all(found).await);
-        let with_services = |site: &Site| match services.get(&site.machine) {
-            Some(services) => services.sites(site, spec),
-            None => vec![site.clone()],
+        for (name, found) in &services {
+            run.observer().set_servers(name, found.supervised());
+        }
+        let with_services = |site: &Site| match is_involved(site) {
+            true => services[&site.machine].sites(site, spec),
+            false => vec![site.clone()],
         };
+        let involved = services
+            .keys()
+            .filter(|name| spec.sites.machine(name).is_some_and(is_involved));
         FaultInjector {
             run,
             spec,
-            machines: services.keys().map(|name| run.machine(name)).collect(),
+            machines: involved.map(|name| run.machine(name)).collect(),
             sites: Sites(spec.sites.machines().flat_map(with_services).collect()),
             services: services
                 .into_iter()
                 .map(|(name, found)| (name, Mutex::new(Arc::new(found))))
                 .collect(),
-            detector,
             boots_slowly,
             earlier: run.lab.faults().iter().map(|fault| fault.id).collect(),
             state: Mutex::default(),
@@ -456,8 +455,7 @@ impl<'r> FaultInjector<'r> {
             self.state.lock().starting.insert(machine.name().to_owned());
             let is_damaged = self.state.lock().damaged.contains(name);
             match machine.start().await {
-                // The agent's errors have no kinds.
-                Err(error) if is_damaged && error.to_string().contains("could not mount") => {
+                Err(error) if is_damaged && is_refused_start(&error) => {
                     machine.crash().await;
                     self.state.lock().unbootable.insert(name.to_owned());
                     self.run.note(error.to_string());
@@ -513,40 +511,6 @@ impl<'r> FaultInjector<'r> {
             .into_iter()
             .for_each(Guard::keep);
         Ok(())
-    }
-
-    /// Starts the machines and servers that have ended by themselves, as a supervisor would.
-    pub(crate) async fn start_servers(&self) -> Result<(), MachineError> {
-        let started = self.machines.iter().map(|machine| async move {
-            if self.is_reserved(machine.name()) || !self.ensure_on(machine).await? {
-                return Ok(());
-            }
-            self.update_services(machine.name()).await;
-            let services = self.services(machine.name());
-            for (server, place) in services.all().zip(0..) {
-                let listens = match server.port {
-                    Some(port) => machine.is_listening(port).await.unwrap_or(false),
-                    None => false,
-                };
-                let name = server
-                    .service
-                    .as_deref()
-                    .filter(|_| place > 0)
-                    .unwrap_or("the server");
-                let note = format!(
-                    "{}: {name} was not running, and is started again",
-                    machine.name()
-                );
-                if !listens
-                    && self.start_server(machine, server).await?
-                    && self.state.lock().reported.insert(note.clone())
-                {
-                    self.run.note(note);
-                }
-            }
-            Ok(())
-        });
-        join_all(started).await.into_iter().collect()
     }
 }
 

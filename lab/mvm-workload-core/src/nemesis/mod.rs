@@ -15,7 +15,7 @@ mod wrong_server;
 
 pub(crate) use self::{
     changes::Origin,
-    injector::FaultInjector,
+    injector::{FaultInjector, SupervisedService},
     operator::Operator,
     quiet::QuietPeriods,
     timeline::{Nemesis, ScheduleOutcome},

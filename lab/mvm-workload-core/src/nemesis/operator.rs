@@ -11,17 +11,14 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 use async_recursion::async_recursion as boxed;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use mvm_clock::{Instant, Watched, timeout};
-use mvm_lab_core::{fault::NemesisKind, operation::RecordedOperation};
+use mvm_lab_core::{fault::NemesisKind, observe::ExpectedEnds, operation::RecordedOperation};
 use mvm_topology::DeclaredFaults;
 use parking_lot::Mutex;
 
 pub(super) use self::steps::FIND_SERVER;
 use self::steps::{StepName, StepRunner};
 use super::{FaultInjector, Traffic};
-use crate::{
-    faults::{Action, PlannedFault, Target},
-    incidents::ExpectedEnds,
-};
+use crate::faults::{Action, PlannedFault, Target};
 
 /// The assumed duration of steps that have not succeeded yet.
 const FIRST_GUESS: Duration = Duration::from_millis(500);

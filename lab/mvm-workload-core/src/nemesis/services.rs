@@ -15,6 +15,8 @@ pub(super) struct Services {
     /// The server that clients use, or else the first one; or why none was found.
     pub(super) main: Result<Server, String>,
     further: Vec<Server>,
+    /// The services that no fault aims at. They may still end when others do.
+    pub(super) bystanders: Vec<Server>,
     /// The topology's units that should run.
     units: Vec<String>,
     /// The TCP port of `main`. That of the clients is known even if its process was not found.
@@ -34,7 +36,7 @@ impl Services {
                 .map_err(|error| error.to_string()),
             None => Err("no service runs there".to_owned()),
         };
-        let (mut further, mut is_auxiliary) = (Vec::new(), false);
+        let (mut further, mut bystanders, mut is_auxiliary) = (Vec::new(), Vec::new(), false);
         // Test commands may end a server, which the recovery must then know.
         if !site.kinds.is_empty() || site.is_server && client.is_none() {
             match machine.servers_besides(main.as_ref().ok()).await {
@@ -49,10 +51,16 @@ impl Services {
                 }
                 Err(error) => main = main.map_err(|_| error.to_string()),
             }
+        } else if !spec.faults.kinds.kinds.is_empty() {
+            let found = machine.servers_besides(main.as_ref().ok()).await;
+            bystanders = found.unwrap_or_default();
+            // Beside test commands, a service without a port may be the workload itself.
+            bystanders.retain(|server| server.port.is_some() || spec.section.client().is_some());
         }
         Services {
             main,
             further,
+            bystanders,
             units: machine.declared_units(),
             port,
             is_auxiliary,
@@ -61,6 +69,25 @@ impl Services {
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Server> {
         self.main.iter().chain(&self.further)
+    }
+
+    pub(super) fn supervised(&self) -> impl Iterator<Item = &Server> {
+        self.all().chain(&self.bystanders)
+    }
+
+    /// Keeps the declared services of the `previous` version that do not run yet, or never will.
+    pub(super) fn inherit(&mut self, previous: &Services, machine: &Machine) {
+        let declared = machine.member().config.services.iter().map(|it| &it.name);
+        for name in declared.chain(&self.units) {
+            let has_name = |server: &&Server| server.service.as_ref() == Some(name);
+            if !self.supervised().any(|server| has_name(&server))
+                && let Some(mut server) = previous.supervised().find(has_name).cloned()
+            {
+                // This version may have another port.
+                server.port = None;
+                self.bystanders.push(server);
+            }
+        }
     }
 
     /// Returns a further service by its name, or else the main server.

@@ -67,10 +67,18 @@ impl<'a> Traffic<'a> {
         }
     }
 
-    pub(crate) fn has_violation(self) -> bool {
+    /// Returns whether the run cannot pass any more, so that long waits are of no use.
+    pub(crate) fn is_decided(self) -> bool {
         match self {
-            Traffic::Clients(pool) => pool.state().has_violation(),
+            Traffic::Clients(pool) => pool.state().is_decided(),
             Traffic::Commands(own) => own.has_violation.get(),
+        }
+    }
+
+    pub(crate) async fn until_decided(self) {
+        match self {
+            Traffic::Clients(pool) => pool.until(PoolState::is_decided).await,
+            Traffic::Commands(own) => _ = own.has_violation.wait_for(|has| *has).await,
         }
     }
 

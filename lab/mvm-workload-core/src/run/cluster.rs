@@ -13,13 +13,12 @@ use mvm_lab_core::{
     simulation::ClientMachine,
 };
 use mvm_machine_core::cache::Cache;
+use mvm_verdict::Code;
 
 use super::{
-    downgrade_to_unknown, inputs, ports, records,
+    errors, inputs, ports, records,
     servers::{self, ClusterStage},
-    setup_failure,
     status::with_wait_status,
-    unknown,
 };
 use crate::{
     commands::read_catalogs,
@@ -51,7 +50,7 @@ impl<'r> RunningCluster<'r> {
         // Outside of any step: if a script must start again, this future is dropped here.
         let is_restored = !spec.request.is_prepared && run.restore_formed(&inputs).await?;
         let started = RunningCluster::reach(run, spec, inputs, is_restored);
-        run.step("start the cluster", started.map_err(downgrade_to_unknown))
+        run.step("start the cluster", started.map_err(errors::of_setup))
             .await
     }
 
@@ -63,13 +62,13 @@ impl<'r> RunningCluster<'r> {
         is_restored: bool,
     ) -> Outcome<RunningCluster<'r>> {
         let clients = ClientMachine::start(run).await?.map(Arc::new);
-        let mut ready = Vec::new();
+        let (mut ready, mut first_servers) = (Vec::new(), None);
         let first_start = if is_restored {
             recall_first_start(spec)
         } else {
-            let (took, formed) =
+            let (took, servers, formed) =
                 ports::unless_a_service_fails(run, spec, form(run, spec, clients.as_ref())).await?;
-            ready = formed;
+            (ready, first_servers) = (formed, Some(servers));
             remember_first_start(spec, took);
             read_catalogs(run, spec.section.setup).await;
             if !spec.request.is_prepared {
@@ -82,7 +81,14 @@ impl<'r> RunningCluster<'r> {
         let spec = &found.inspect_err(|_| run.forget_formed(&inputs))?;
         let (addresses, _ports) = open_ports(run, spec, clients.as_ref())?;
         let launcher = ClientLauncher::for_run(spec, addresses.clone(), run);
-        let spec = &launcher.complete_spec().await.map_err(unknown)?;
+        if first_servers.is_some_and(|servers| servers != spec.machines) {
+            let confirmed = launcher.confirm_one_data_set(spec.section.setup).await;
+            confirmed.inspect_err(|_| run.forget_formed(&inputs))?;
+        }
+        let spec = &launcher
+            .complete_spec()
+            .await
+            .map_err(|why| Failure::new(Code::TestError, why))?;
         let restored = is_restored.then_some(inputs);
         let mut cluster = RunningCluster {
             run,
@@ -106,20 +112,18 @@ impl<'r> RunningCluster<'r> {
         let allowed = spec.section.setup;
         let what = || launcher.with_errors("each server to be ready");
         let ready = with_wait_status(self.run, allowed, what, launcher.until_ready(allowed)).await;
-        ready.map_err(|failure| self.did_not_serve(setup_failure(spec, failure)))
+        ready.map_err(|failure| self.did_not_serve(errors::of_client_setup(spec, failure)))
     }
 
     /// Returns `failure` of a cluster that never served. If it came from a checkpoint, that may be
     /// the cause, and is removed.
-    pub(super) fn did_not_serve(&self, failure: Failure) -> Failure {
+    pub(super) fn did_not_serve(&self, mut failure: Failure) -> Failure {
         let Some(inputs) = &self.restored else {
             return failure;
         };
         self.run.forget_formed(inputs);
-        let message = failure.message;
-        unknown(format!(
-            "{message}; the cluster came from a checkpoint, and the next run forms it again"
-        ))
+        failure.message += "; the cluster came from a checkpoint, and the next run forms it again";
+        failure
     }
 }
 
@@ -159,13 +163,13 @@ fn host_cache() -> Option<Cache> {
 }
 
 /// Starts the machines that are off, and waits until the system serves. Returns how long that took,
-/// and the machines at which `ready` succeeded.
+/// the servers, and those at which `ready` succeeded.
 #[boxed]
 async fn form(
     run: &Run,
     spec: &ClientSpec,
     clients: Option<&Arc<ClientMachine>>,
-) -> Outcome<(Duration, Vec<String>)> {
+) -> Outcome<(Duration, Vec<String>, Vec<String>)> {
     // A script that has started machines has done a part of it.
     let is_begun = join_all(run.machines().map(|machine| machine.is_on()))
         .await
@@ -180,18 +184,18 @@ async fn form(
     ports::start_all(run, spec).await?;
     let (addresses, _ports) = open_ports(run, spec, clients)?;
     let launcher = ClientLauncher::for_run(spec, addresses, run);
+    let of_client = |failure| errors::of_client_setup(spec, failure);
     let formed = async {
-        drop(launcher.set_up(allowed).await?);
-        launcher.until_formed(allowed).await
+        drop(launcher.set_up(allowed).await.map_err(of_client)?);
+        launcher.confirm_one_data_set(allowed).await?;
+        launcher.until_formed(allowed).await.map_err(of_client)
     };
     let what = || launcher.with_errors("the client's setup, and for each server to be ready");
-    let ready = with_wait_status(run, allowed, what, formed)
-        .await
-        .map_err(|failure| setup_failure(spec, failure))?;
+    let ready = with_wait_status(run, allowed, what, formed).await?;
     // Loading is no evidence about the time of a boot.
     let took = began.elapsed();
     records::preload(run, spec, &launcher).await?;
-    Ok((took, ready))
+    Ok((took, spec.machines.clone(), ready))
 }
 
 fn open_ports(

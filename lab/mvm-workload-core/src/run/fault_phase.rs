@@ -7,15 +7,11 @@ use async_recursion::async_recursion as boxed;
 use mvm_clock::Instant;
 use mvm_lab_core::{
     fault::NemesisKind,
-    scenario::{Failure, Outcome, Run},
+    scenario::{Outcome, Run},
 };
-use mvm_topology::OperationTarget;
+use mvm_verdict::{Code, Evidence, Scope};
 
-use super::{
-    cluster::boots_slowly,
-    recovery::{PhaseError, Recovery},
-    status::with_status,
-};
+use super::{cluster::boots_slowly, recovery::Recovery, status::with_status};
 use crate::{
     branch::{self, ChangeReader, FORMED, FaultChange},
     coverage::OmittedFault,
@@ -35,13 +31,17 @@ const QUIET_BUDGET_MIN: Duration = Duration::from_secs(120);
 
 pub(super) struct FaultPhase<'a> {
     run: &'a Run,
-    spec: &'a Spec,
-    traffic: Traffic<'a>,
+    pub(super) spec: &'a Spec,
+    pub(super) traffic: Traffic<'a>,
     pub(super) recovery: Recovery<'a>,
     pub(super) nemesis: Nemesis<'a>,
     /// Known once the cluster has formed.
     pub(super) episode: Option<Episode>,
     pub(super) left_out: Vec<OmittedFault>,
+    /// The reason why test commands ended the faults before their time.
+    pub(super) early_end: Option<&'static str>,
+    /// The gaps that the coverage does not show.
+    pub(super) gaps: Vec<Evidence>,
 }
 
 impl<'a> FaultPhase<'a> {
@@ -55,7 +55,7 @@ impl<'a> FaultPhase<'a> {
     ) -> Outcome<FaultPhase<'a>> {
         let mut choice = spec.faults.kinds.clone();
         let ruled_out = OmittedFault::remove_from(&mut choice, &machines.sites)
-            .map_err(|named| Failure::trouble(&SpecError::Impossible(named)))?;
+            .map_err(SpecError::Impossible)?;
         let record = Record::new(spec, run.network().seed().0);
         let shape = spec.shape(
             &machines.sites,
@@ -79,16 +79,11 @@ impl<'a> FaultPhase<'a> {
             run,
             spec,
             traffic,
-            recovery: Recovery::new(
-                run,
-                traffic,
-                machines,
-                operator,
-                spec.request.has_script,
-                allowed,
-            ),
+            recovery: Recovery::new(traffic, machines, operator, allowed),
             nemesis,
             episode: None,
+            early_end: None,
+            gaps: Vec::new(),
             left_out: [spec.left_out.clone(), ruled_out].concat(),
         })
     }
@@ -106,25 +101,26 @@ impl<'a> FaultPhase<'a> {
         if let Source::Hunt(hunt) = &self.spec.request.source {
             hunt.expect(&self.nemesis.shape, &self.left_out);
             if !mvm_clock::is_simulated() {
-                self.episode = Some(hunt.next_episode());
+                self.episode = Some(hunt.episode_for(self.run.folder.path()));
             }
         }
         if let Some(episode) = &self.episode {
+            self.run.set_scope(Scope::Part);
             self.nemesis.failovers = episode.failovers;
             if self.nemesis.origin == Origin::Seed {
                 self.nemesis.origin = Origin::Episode;
             }
+        }
+        if let Some(pool) = self.traffic.clients() {
+            self.nemesis.record.dequeues = pool.plan_dequeues(self.episode.as_ref());
         }
         Ok(())
     }
 
     /// Injects all faults. They continue for a while after their time if the work `is_unfinished`.
     #[boxed]
-    pub(super) async fn inject(
-        &mut self,
-        is_unfinished: &(dyn Fn() -> bool + Sync),
-    ) -> Result<(), PhaseError> {
-        let (spec, time) = (self.spec, self.spec.section.time);
+    pub(super) async fn inject(&mut self, is_unfinished: &(dyn Fn() -> bool + Sync)) -> Outcome {
+        let (spec, time, began) = (self.spec, self.spec.section.time, Instant::now());
         self.remove_spares().await?;
         let mut planner = Planner::new(self.nemesis.record.seed, self.nemesis.shape.clone());
         match (&spec.request.source, &self.episode) {
@@ -161,10 +157,11 @@ impl<'a> FaultPhase<'a> {
             self.work().await?;
         }
         self.conclude_coverage();
+        self.note_lost_time(began.elapsed());
         Ok(())
     }
 
-    async fn remove_spares(&mut self) -> Result<(), PhaseError> {
+    async fn remove_spares(&mut self) -> Outcome {
         for site in &self.spec.sites.0 {
             if site.is_spare {
                 self.nemesis.operator.remove_spare(&site.machine);
@@ -188,7 +185,7 @@ impl<'a> FaultPhase<'a> {
         schedule: Vec<PlannedFault>,
         rounds: &[SearchRound],
         planner: &mut Planner,
-    ) -> Result<(), PhaseError> {
+    ) -> Outcome {
         self.expect(&schedule);
         if schedule.is_empty() {
             return self.follow(schedule, self.spec.section.time).await;
@@ -214,7 +211,7 @@ impl<'a> FaultPhase<'a> {
         }
         for _ in 0..CATCH_UPS {
             let (coverage, mut schedule) = (self.traffic.coverage().clone(), Vec::new());
-            planner.cover(&mut schedule, &coverage.missing_faults());
+            planner.cover(&mut schedule, &coverage.faults_to_inject());
             if self.nemesis.origin == Origin::Seed {
                 planner.cover_roles(&mut schedule, |role, kind| {
                     coverage.system.has_hit(role, kind)
@@ -226,7 +223,7 @@ impl<'a> FaultPhase<'a> {
     }
 
     /// Upgrades the machines that the schedule has left behind.
-    async fn complete_rollout(&mut self, planner: &mut Planner) -> Result<(), PhaseError> {
+    async fn complete_rollout(&mut self, planner: &mut Planner) -> Outcome {
         let (machines, mut schedule) = (self.recovery.machines, Vec::new());
         for _ in 0..machines.upgrades_left() {
             planner.append_alone(&mut schedule, NemesisKind::Upgrade);
@@ -234,16 +231,18 @@ impl<'a> FaultPhase<'a> {
         self.follow(schedule, Duration::ZERO).await?;
         let is_changed = self.nemesis.origin == Origin::Change || self.nemesis.changes.is_due();
         if machines.upgrades_left() > 0 && !is_changed {
-            let coverage = &mut self.traffic.coverage();
+            let coverage = self.traffic.coverage();
             let why = coverage.fault_errors.get(&NemesisKind::Upgrade);
             let why = why.map_or("the faults ended early", String::as_str);
-            coverage.untested = Some(format!("not all machines were upgraded: {why}"));
+            let text = format!("the run proves nothing: not all machines were upgraded: {why}");
+            self.gaps
+                .push(Evidence::new(Code::MissingFault, text).about(NemesisKind::Upgrade.name()));
         }
         Ok(())
     }
 
     /// Searches each role apart: a coordinator may react at once, and the store after a minute.
-    async fn search_failover(&mut self, round: SearchRound) -> Result<(), PhaseError> {
+    async fn search_failover(&mut self, round: SearchRound) -> Outcome {
         // Only clients show a failover.
         if self.traffic.clients().is_none() {
             return Ok(());
@@ -263,11 +262,7 @@ impl<'a> FaultPhase<'a> {
 
     /// Takes one machine after the other out until the system reacts. At most one of these faults
     /// lasts for its whole limit.
-    async fn search_role(
-        &mut self,
-        round: SearchRound,
-        probes: Vec<PlannedFault>,
-    ) -> Result<(), PhaseError> {
+    async fn search_role(&mut self, round: SearchRound, probes: Vec<PlannedFault>) -> Outcome {
         for probe in &probes {
             let before = self.nemesis.failovers;
             if before.is_timed {
@@ -291,11 +286,7 @@ impl<'a> FaultPhase<'a> {
 
     /// Injects a schedule, and lets clients work until `time` at least, unless the run must end or
     /// a change has replaced all of its schedules.
-    async fn follow(
-        &mut self,
-        schedule: Vec<PlannedFault>,
-        time: Duration,
-    ) -> Result<(), PhaseError> {
+    async fn follow(&mut self, schedule: Vec<PlannedFault>, time: Duration) -> Outcome {
         if self.nemesis.must_stop()
             || self.nemesis.origin == Origin::Change
             || schedule.is_empty() && time.is_zero()
@@ -308,7 +299,7 @@ impl<'a> FaultPhase<'a> {
     }
 
     /// Injects the rest of the schedule, with the recoveries and quiet periods that it needs.
-    async fn work(&mut self) -> Result<(), PhaseError> {
+    async fn work(&mut self) -> Outcome {
         loop {
             let resumed = Instant::now();
             match (self.nemesis.work().await?, self.traffic) {
@@ -329,11 +320,7 @@ impl<'a> FaultPhase<'a> {
     }
 
     /// Heals everything, and waits for the end of a quiet period. The schedule's clock stops.
-    async fn keep_quiet(
-        &mut self,
-        commands: &CommandTraffic,
-        resumed: Instant,
-    ) -> Result<(), PhaseError> {
+    async fn keep_quiet(&mut self, commands: &CommandTraffic, resumed: Instant) -> Outcome {
         self.run.note("a quiet period begins");
         self.recovery.heal_and_wait(self.nemesis.failovers).await?;
         let budget = QUIET_BUDGET_MIN.max(2 * self.spec.section.time);
@@ -354,8 +341,8 @@ impl<'a> FaultPhase<'a> {
         Ok(())
     }
 
-    /// Leaves out the kinds that no further draw could make count, and says what was spared.
-    fn conclude_coverage(&self) {
+    /// Leaves out the kinds that no further draw could make count.
+    fn conclude_coverage(&mut self) {
         let is_replay = matches!(self.nemesis.origin, Origin::Replay | Origin::Change);
         let missing = self.traffic.coverage().missing_faults();
         for kind in missing {
@@ -363,44 +350,47 @@ impl<'a> FaultPhase<'a> {
             // A damaged server may rightly refuse to start.
             let was_tried = was_injected || self.recovery.machines.has_unbootable();
             let error = self.traffic.coverage().fault_errors.get(&kind).cloned();
+            let is_required =
+                self.episode.is_none() && self.spec.faults.kinds.named.contains(&kind);
             // It may have failed in the original run too, or need a fault that was shrunk away.
             if let Some(reason) = error.filter(|_| is_replay) {
-                self.run
-                    .remark(format!("{kind} did not succeed in this replay"));
+                let text = format!("{kind} did not succeed in this replay");
+                self.gaps
+                    .push(Evidence::new(Code::MissingFault, text).about(kind.name()));
                 self.traffic
                     .coverage()
                     .leave_out(OmittedFault { kind, reason });
-            } else if was_tried && (is_replay || kind.damages()) {
+            } else if was_tried && (is_replay || kind.damages() && !is_required) {
                 let reason = "its target was not running".to_owned();
                 self.traffic
                     .coverage()
                     .leave_out(OmittedFault { kind, reason });
             }
         }
-        for &kind in &self.nemesis.shape.kinds {
-            let operation = self.spec.faults.declared.operation(kind);
-            let targets = operation.and_then(|operation| operation.targets.as_deref());
-            if self.traffic.leader().is_none() && matches!(targets, Some([OperationTarget::Leader]))
-            {
-                self.run.remark(format!(
-                    "{kind} could not aim at the leader, because the client named none"
-                ));
+    }
+
+    /// Notes what has shortened or slowed the faults, which `took` this long.
+    fn note_lost_time(&mut self, took: Duration) {
+        let why = match self.traffic {
+            Traffic::Clients(pool) => {
+                let state = pool.state();
+                if !state.is_full() && !state.pacer.last_rest.is_zero() {
+                    self.run.note(
+                        "the clients were paced, so that the history fits into memory; short \
+                         episodes (--for) run more operations",
+                    );
+                }
+                state.is_full().then_some(
+                    "the faults end early, because a longer history could not be checked",
+                )
             }
-        }
-        if let Some(pool) = self.traffic.clients() {
-            let state = pool.state();
-            if state.is_full() {
-                self.run
-                    .remark("the faults end early, because a longer history could not be checked");
-            } else if !state.pacer.last_rest.is_zero() {
-                self.run.note("the clients were paced, so that the history fits into memory; short episodes (--for) run more operations");
+            Traffic::Commands(own) => {
+                self.early_end = own.early_end.get();
+                (2 * own.quiet.spent() > took && !self.nemesis.shape.kinds.is_empty())
+                    .then_some("quiet periods took most of the time for faults")
             }
-        }
-        // A hunt says it for all of its episodes together.
-        if !self.traffic.has_violation() && self.episode.is_none() {
-            for remark in self.traffic.coverage().system.remarks() {
-                self.run.remark(remark);
-            }
-        }
+        };
+        self.gaps
+            .extend(why.map(|why| Evidence::new(Code::PartialCoverage, why).about("time")));
     }
 }

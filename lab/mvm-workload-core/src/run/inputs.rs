@@ -38,6 +38,8 @@ pub(super) fn of(spec: &Spec) -> String {
     let uses_level = matches!(section.client, ClientPlan::Program(_))
         && (files.is_empty() || files.iter().any(|file| may_use_level(file)));
     serde_json::json!([
+        // Checkpoints of earlier versions were not checked for this.
+        "one data set",
         section.kind,
         section.port,
         section.preload,

@@ -12,9 +12,10 @@ use mvm_lab_core::{
 };
 use mvm_text::{duration::show, listed};
 use mvm_topology::Container;
+use mvm_verdict::Code;
 use tokio::sync::watch;
 
-use super::{status::with_logged_status, unknown};
+use super::status::with_logged_status;
 use crate::{
     failed_service::FailedService,
     spec::{ClientSpec, Spec},
@@ -113,18 +114,21 @@ async fn start<'r>(
         };
         return Err(closed_container(machine, port, &state));
     }
-    Err(unknown(format!(
-        "nothing listens on port {port} of {name}, which [workload] names, after {}{seen}",
-        show(allowed)
-    )))
+    Err(Failure::new(
+        Code::NotReady,
+        format!(
+            "nothing listens on port {port} of {name}, which [workload] names, after {}{seen}",
+            show(allowed)
+        ),
+    )
+    .on(name))
 }
 
 pub(super) fn closed_container(machine: &Machine, port: u16, state: &str) -> Failure {
-    unknown(format!(
+    Failure::new(Code::NotReady, format!(
         "nothing listens on port {port} of {}, and its container {state}; if it is not a server, name the servers with --servers or in the workload{}",
         machine.name(),
-        machine.last_output()
-    ))
+        machine.last_output())).on(machine.name())
 }
 
 /// Awaits a part of the set-up, unless a service fails first.
@@ -165,9 +169,16 @@ pub(super) async fn failed_service(run: &Run, spec: &Spec) -> Option<Failure> {
                 output => format!("its last lines:\n{output}"),
             };
             let machine = machine.name();
-            return Some(unknown(format!(
-                "the service {name} of {machine} ended before any fault ({how}); {output}"
-            )));
+            return Some(
+                Failure::new(
+                    Code::NotReady,
+                    format!(
+                        "the service {name} of {machine} ended before any fault ({how}); {output}"
+                    ),
+                )
+                .on(machine)
+                .about(name),
+            );
         }
     }
     None

@@ -1,237 +1,154 @@
-//! Waits for the system to serve again after its faults, and decides whether a timeout is a
-//! violation.
+//! Heals the faults, and supervises the system until its clients succeed and its services are up.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
-
-use futures_util::future::join_all;
-use mvm_clock::{Instant, sleep};
-use mvm_lab_core::{
-    scenario::{Failure, Run},
-    starvation::{HostLoad, LoadMeter},
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
-use mvm_text::duration::show;
 
-use super::{downgrade_to_unknown, phases::is_decided, status::with_wait_status, unknown};
+use async_recursion::async_recursion as boxed;
+use mvm_clock::{Instant, sleep};
+use mvm_lab_core::scenario::{Failure, Outcome, Run};
+use mvm_text::duration::show;
+use mvm_verdict::{Code, Evidence, Level};
+
+use super::{
+    errors,
+    status::{round, with_wait_status},
+    supervisor::Supervisor,
+    unavailability::{Unavailability, lacks},
+};
 use crate::{
     faults::Failovers,
     load::Load,
     nemesis::{FaultInjector, Operator, Traffic},
     pool::{ClientPool, PoolState},
-    protocol::MISSING,
-    record::ViolationKind,
 };
 
+/// A wait that load extends lasts for at most so many times its limit.
+pub(super) const LIMITS_MAX: u32 = 3;
 /// The wait of a run whose verdict is decided, which only prepares the final reads. It is at least
 /// twice the longest restart.
 const DECIDED_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between two attempts to start servers that have ended.
-pub(super) const SUPERVISE_INTERVAL: Duration = Duration::from_secs(5);
 /// After this time of a recovery, clients send one operation at a time. Reads that succeed would
 /// otherwise keep a server too busy to bring its replicas up to date.
 const FULL_LOAD_MAX: Duration = Duration::from_secs(20);
-/// The time for a second `setup`, and then for the clients to succeed.
-const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
-/// A machine may be overloaded if it wanted a processor for more than this share of the time. Three
-/// such machines on two processors wait for only a third of it.
-const OVERLOAD_SHARE: f64 = 0.8;
-
-/// The reason why the steps of a run ended early.
-pub(super) enum PhaseError {
-    NotRecovered(FailedRecovery),
-    /// The system did not recover, and the host or a client may be the cause.
-    Inconclusive(String),
-    /// The system served all final reads, but a later check failed without a clear cause.
-    Unconfirmed(String),
-    /// The lab itself failed.
-    Lab(Failure),
-}
-
-/// A recovery that failed by the system's own fault.
-pub(super) struct FailedRecovery {
-    /// Safety if data is known to be gone, and otherwise liveness.
-    pub(super) kind: ViolationKind,
-    pub(super) why: String,
-}
-
-impl PhaseError {
-    /// Runs `work` as a step of the run, and keeps the kind of its error.
-    pub(super) async fn step(
-        run: &Run,
-        name: &'static str,
-        work: impl Future<Output = Result<(), PhaseError>> + Send,
-    ) -> Result<(), PhaseError> {
-        let mut result = Ok(());
-        let step = async {
-            result = work.await;
-            result.as_ref().map_err(PhaseError::failure).copied()
-        };
-        let _ = run.step(name, step).await;
-        result
-    }
-
-    pub(super) fn failure(&self) -> Failure {
-        match self {
-            PhaseError::NotRecovered(failed) => Failure::broken(&failed.why),
-            PhaseError::Inconclusive(why) | PhaseError::Unconfirmed(why) => unknown(why),
-            PhaseError::Lab(failure) => failure.clone(),
-        }
-    }
-}
-
-impl From<Failure> for PhaseError {
-    fn from(failure: Failure) -> PhaseError {
-        PhaseError::Lab(downgrade_to_unknown(failure))
-    }
-}
+/// At the limit, the load without clients is measured for this time. They then get it once more.
+const REST: Duration = Duration::from_secs(4);
+/// The pause between two looks at the services is a tenth of the time so far, within these limits.
+const POLL_INTERVAL: [Duration; 2] = [Duration::from_millis(20), Duration::from_secs(1)];
 
 pub(super) struct Recovery<'a> {
-    run: &'a Run,
-    traffic: Traffic<'a>,
+    pub(super) run: &'a Run,
+    pub(super) traffic: Traffic<'a>,
     pub(super) machines: &'a FaultInjector<'a>,
+    pub(super) supervisor: Supervisor<'a>,
     operator: &'a Operator<'a>,
-    has_script: bool,
     pub(super) allowed: Duration,
     /// When the faults were last healed.
     pub(super) healed: Instant,
+    /// The machines with a service that the last recovery never saw up.
+    pub(super) missing: BTreeSet<String>,
+    /// Whether the last recovery has ended with an error.
+    pub(super) has_failed: bool,
 }
 
 impl<'a> Recovery<'a> {
     pub(super) fn new(
-        run: &'a Run,
         traffic: Traffic<'a>,
         machines: &'a FaultInjector<'a>,
         operator: &'a Operator<'a>,
-        has_script: bool,
         allowed: Duration,
     ) -> Recovery<'a> {
-        let healed = Instant::now();
         Recovery {
-            run,
+            run: machines.run,
             traffic,
             machines,
+            supervisor: Supervisor::new(machines),
             operator,
-            has_script,
             allowed,
-            healed,
+            healed: Instant::now(),
+            missing: BTreeSet::new(),
+            has_failed: false,
         }
     }
 
-    /// Heals all faults, and waits until each client and one change have succeeded. Test
-    /// commands check the recovery themselves, so for them it waits only until servers listen.
-    pub(super) async fn heal_and_wait(&mut self, failovers: Failovers) -> Result<(), PhaseError> {
-        let Some(pool) = self.traffic.clients() else {
-            self.heal(failovers).await?;
-            self.machines.start_servers().await.map_err(Failure::from)?;
-            tokio::select! {
-                biased;
-                () = self.machines.await_all_servers() => {}
-                never = self.supervise() => match never {},
-            }
-            self.operator.note_recovery();
-            return Ok(());
+    /// Returns the machines that are not awaited: the damaged ones, and those that the topology
+    /// allows to stay down.
+    pub(super) fn excused(&self) -> Vec<String> {
+        let damaged = self.machines.damaged();
+        let names = self.run.machines().map(|machine| machine.name().to_owned());
+        let is_excused = |name: &String| {
+            let down = Evidence::new(Code::MemberDown, "").on(name);
+            damaged.contains(name) || self.run.level(&down) == Level::Allow
         };
-        let recovered = self.recover(pool, failovers).await;
+        names.filter(is_excused).collect()
+    }
+
+    /// Heals all faults, and waits until each client and one change have succeeded, and until all
+    /// services are up. Only the former is an error here: `members` reports the services.
+    #[boxed]
+    pub(super) async fn heal_and_wait(&mut self, failovers: Failovers) -> Outcome {
+        let recovered = self.recover(failovers).await;
         self.operator.note_recovery();
         self.traffic.set_load(Load::Normal);
-        match recovered {
-            // Not after an inconclusive one: a client's setup may erase a correct system's data.
-            Err(PhaseError::NotRecovered(failed)) => Err(PhaseError::NotRecovered(
-                self.look_for_lost_data(pool, failed).await,
-            )),
-            ended => ended,
-        }
+        self.has_failed = recovered.is_err();
+        recovered.map_err(errors::of_faults)
     }
 
-    /// Finds out whether the recovery failed because tables or streams are gone. Most clients do
-    /// not mark such errors, so this runs `setup` again, after which the final reads show the loss.
-    /// The result is always an error: a run that needed this help never passes.
-    async fn look_for_lost_data(
-        &self,
-        pool: &ClientPool<'_>,
-        failed: FailedRecovery,
-    ) -> FailedRecovery {
-        let excused = self.machines.damaged();
-        let mut down = pool.state().unserved(self.healed, &excused);
-        if down.is_empty() {
-            // Only changes fail, as when a read of a missing stream returns nothing.
-            down = pool.state().unserved(Instant::now(), &excused);
-        }
-        let is_marked = down
-            .values()
-            .any(|why| why.split(':').next() == Some(MISSING));
-        let what = || "the client's setup, in case what it created is gone".to_owned();
-        let repair = self.set_up_again(pool, &down);
-        let has_helped = with_wait_status(self.run, 2 * SETUP_TIMEOUT, what, repair).await;
-        let down = describe(&down);
-        let needed_setup = format!(
-            "the system served only after setup ran again, so what that created was probably lost: {down}"
-        );
-        if is_marked {
-            FailedRecovery {
-                kind: ViolationKind::Safety,
-                why: format!("data was lost, as what setup created is gone: {down}"),
-            }
-        } else if has_helped {
-            FailedRecovery {
-                why: needed_setup,
-                ..failed
-            }
-        } else {
-            failed
-        }
-    }
-
-    /// Runs `setup` at these machines, and returns whether one of them then serves.
-    async fn set_up_again(&self, pool: &ClientPool<'_>, down: &BTreeMap<String, String>) -> bool {
-        let began = Instant::now();
-        // New writes must not hide the loss.
-        pool.seal();
-        let attempts = down
-            .keys()
-            .map(|machine| pool.set_up_again(machine, SETUP_TIMEOUT));
-        if !join_all(attempts).await.contains(&true) {
-            return false;
-        }
-        self.run
-            .note("setup ran again, in case what it created is gone; this run cannot pass");
-        let serves = |state: &PoolState| {
-            let unserved = state.unserved(began, &[]);
-            state.makes_progress(began, &[]) && down.keys().any(|name| !unserved.contains_key(name))
+    async fn recover(&mut self, failovers: Failovers) -> Outcome {
+        self.heal(failovers).await?;
+        let Some(pool) = self.traffic.clients() else {
+            self.supervisor.restart().await?;
+            self.missing = self.await_services().await;
+            return Ok(());
         };
-        pool.within(SETUP_TIMEOUT.min(self.allowed), serves).await
-    }
-
-    async fn heal(&mut self, failovers: Failovers) -> Result<(), PhaseError> {
-        self.machines.heal().await?;
-        self.traffic.set_disturbed(Vec::new());
-        self.healed = Instant::now();
-        let restart = 2 * self.machines.longest_restart();
-        let allowed = self
-            .allowed
-            .max(restart)
-            .max(2 * failovers.longest().unwrap_or_default());
-        self.allowed = allowed;
-        if !self.operator.is_idle() {
-            self.finish_operations().await?;
-            self.healed = Instant::now();
+        let waited = tokio::select! {
+            biased;
+            waited = self.await_clients(pool, failovers) => waited,
+            () = self.until_moot(DECIDED_RECOVERY_TIMEOUT) => None,
+        };
+        pool.begin();
+        // A client that has ended may be the only cause.
+        if let Some(unavailability) = waited.filter(|_| pool.state().died.is_none()) {
+            pool.set_load(Load::Normal);
+            return Err(unavailability.explain().await);
+        }
+        if !self.traffic.is_decided() {
+            self.allowed = self.allowed.max(2 * self.healed.elapsed());
+            // If it fails, the service is reported as down.
+            let _ = self.supervisor.restart().await;
+            self.missing = self.await_services().await;
         }
         Ok(())
     }
 
-    async fn recover(
-        &mut self,
-        pool: &ClientPool<'_>,
+    async fn heal(&mut self, failovers: Failovers) -> Outcome {
+        self.machines.heal().await?;
+        self.traffic.set_disturbed(Vec::new());
+        self.healed = Instant::now();
+        let slowest = self
+            .machines
+            .longest_restart()
+            .max(failovers.longest().unwrap_or_default());
+        self.allowed = self.allowed.max(2 * slowest);
+        if !self.operator.is_idle() {
+            self.finish_operations().await?;
+        }
+        self.healed = self.run.observer().mark_load();
+        self.supervisor.begin_recovery();
+        Ok(())
+    }
+
+    /// Returns what was seen, unless the clients succeed again.
+    #[boxed]
+    async fn await_clients(
+        &self,
+        pool: &'a ClientPool<'a>,
         failovers: Failovers,
-    ) -> Result<(), PhaseError> {
-        self.heal(failovers).await?;
-        let (allowed, restart) = (self.allowed, 2 * self.machines.longest_restart());
-        let (healed, excused) = (self.healed, self.machines.damaged());
+    ) -> Option<Unavailability<'a>> {
+        let (healed, excused) = (self.healed, self.excused());
         let is_back = |state: &PoolState| {
             state.serves_all(healed, &excused) && state.makes_progress(healed, &[])
-        };
-        let is_moot = async {
-            pool.until(is_decided).await;
-            sleep(DECIDED_RECOVERY_TIMEOUT.max(restart)).await;
         };
         let what = || {
             format!(
@@ -239,81 +156,86 @@ impl<'a> Recovery<'a> {
                 lacks(&pool.state(), healed, &excused)
             )
         };
-        let mut meter = LoadMeter::start(&self.run.lab).await;
-        let has_recovered = tokio::select! {
-            biased;
-            has_recovered = with_wait_status(self.run, allowed, what, pool.within(allowed, is_back)) => has_recovered,
-            () = is_moot => return Ok(()),
-            never = self.supervise() => match never {},
-            never = meter.watch() => match never {},
-        };
-        if has_recovered {
-            self.allowed = allowed.max(2 * healed.elapsed());
-            return Ok(());
+        let mut left = self.allowed;
+        while !left.is_zero() {
+            let wait = self.supervised(pool.within(left, is_back));
+            if with_wait_status(self.run, left, what, wait).await {
+                return None;
+            }
+            pool.set_load(Load::Idle);
+            let load = self.run.observer().load_since(healed, |_| true);
+            let starved = load.starvation().map_or(0.0, |_| load.starved);
+            left = time_left(self.allowed, healed.elapsed(), starved);
         }
-        // Machines that serve may well be busy. That is no excuse for one that idles and does not.
-        let (down, works) = {
-            let state = pool.state();
-            (
-                state.unserved(healed, &[]),
-                state.makes_progress(healed + allowed * 3 / 4, &[]),
-            )
+        let mut busy_at_rest = BTreeMap::new();
+        if !self.traffic.is_decided() {
+            busy_at_rest = self.rest(pool).await;
+            if self.supervised(pool.within(REST, is_back)).await {
+                return None;
+            }
+        }
+        let services = self.supervisor.down().await;
+        let is_back = is_back(&pool.state());
+        (!is_back).then_some(Unavailability {
+            machines: self.machines,
+            pool,
+            healed,
+            allowed: self.allowed,
+            excused,
+            services,
+            busy_at_rest,
+            has_seen_failover: failovers.were_seen(),
+        })
+    }
+
+    /// Measures how busy each machine is without the clients and the supervisor.
+    async fn rest(&self, pool: &ClientPool<'_>) -> BTreeMap<String, f64> {
+        pool.pause();
+        // Servers first work off the requests that they have.
+        sleep(REST / 2).await;
+        let (observer, began) = (self.run.observer(), self.run.observer().mark_load());
+        sleep(REST).await;
+        pool.set_load(Load::Normal);
+        pool.begin();
+        let names = self.run.machines().map(|machine| machine.name());
+        let busy = |name: &str| observer.load_since(began, |other| other == name).busy;
+        names.map(|name| (name.to_owned(), busy(name))).collect()
+    }
+
+    /// Waits until each service has been up, or the limit has passed. Test commands may end a
+    /// service again at any time. Returns the machines of the others.
+    #[boxed]
+    async fn await_services(&self) -> BTreeSet<String> {
+        let excused = self.excused();
+        let wait = async {
+            let mut missing = self.supervisor.down().await;
+            missing.retain(|service| !service.listens);
+            while missing
+                .iter()
+                .any(|service| !excused.contains(&service.machine))
+                && self.healed.elapsed() < self.allowed
+                && (self.machines.spec.request.keep_going || !self.traffic.is_decided())
+            {
+                if self.healed.elapsed() >= FULL_LOAD_MAX {
+                    self.traffic.set_load(Load::Idle);
+                }
+                sleep((self.healed.elapsed() / 10).clamp(POLL_INTERVAL[0], POLL_INTERVAL[1])).await;
+                let down = self.supervisor.down().await;
+                missing.retain(|old| {
+                    down.iter()
+                        .any(|it| !it.listens && it.machine == old.machine && it.name == old.name)
+                });
+            }
+            missing.into_iter().map(|service| service.machine).collect()
         };
-        let load = meter
-            .load(|machine| !works || down.contains_key(machine))
-            .await;
-        let state = pool.state();
-        let why = lacks(&state, healed, &excused);
-        let why = format!(
-            "did not recover within {} after the faults: {why}",
-            show(round(allowed))
-        );
-        let is_dispensable =
-            failovers.were_seen() && self.machines.count() > 2 && state.writes_outside(&excused);
-        let doubt = if let Some(overload) = overload(&load) {
-            overload
-        } else if state.lacks_only_silent_clients(healed, &excused) {
-            "these clients hang in open; have them report an error within 10s".to_owned()
-        } else if let Some(machine) = excused.iter().find(|name| {
-            !self.machines.is_server(name) || down.contains_key(*name) && !is_dispensable
-        }) {
-            format!(
-                "{machine} may stay down after the damage to its data, and the system was not seen to work without it"
-            )
-        } else if let Some(machine) = down
-            .keys()
-            .find(|name| self.has_script && !self.machines.can_start(name))
-        {
-            format!(
-                "the server of {machine} is not a service or unit, so it may never have been started again"
-            )
-        } else {
-            self.run.note(format!(
-                "the unavailable machines were not overloaded: none was busy for more than {:.0} % of the wait",
-                (load.busy * 100.0).ceil()
-            ));
-            return Err(PhaseError::NotRecovered(FailedRecovery {
-                kind: ViolationKind::Liveness,
-                why: format!("the system {why}"),
-            }));
-        };
-        Err(PhaseError::Inconclusive(format!(
-            "the system {why}; but {doubt}"
-        )))
+        let what = || "all services to be up again".to_owned();
+        with_wait_status(self.run, self.allowed, what, wait).await
     }
 
     /// Waits for the remaining steps of operations and member changes. One that never succeeds is
     /// no violation, since its command may be wrong.
-    async fn finish_operations(&self) -> Result<(), PhaseError> {
-        let restart = 2 * self.machines.longest_restart();
+    async fn finish_operations(&self) -> Outcome {
         let allowed = self.allowed + 2 * self.operator.longest_timeout();
-        let is_moot = async {
-            match self.traffic {
-                Traffic::Clients(pool) => pool.until(is_decided).await,
-                Traffic::Commands(own) => _ = own.has_violation.wait_for(|has| *has).await,
-            }
-            sleep((3 * DECIDED_RECOVERY_TIMEOUT).max(restart)).await;
-        };
         let what = || {
             self.operator
                 .unfinished()
@@ -322,83 +244,60 @@ impl<'a> Recovery<'a> {
                 .unwrap_or_default()
                 .to_owned()
         };
-        let finished = self.operator.finish(allowed);
+        let finished = self.supervised(self.operator.finish(allowed));
         tokio::select! {
             biased;
             () = with_wait_status(self.run, allowed, what, finished) => {}
-            () = is_moot => {}
-            never = self.supervise() => match never {},
+            () = self.until_moot(3 * DECIDED_RECOVERY_TIMEOUT) => {}
         }
         if self.operator.is_idle() {
             return Ok(());
         }
-        Err(PhaseError::Inconclusive(format!(
-            "after {} without other faults, could not finish {}",
+        let (waited, steps) = (
             show(round(self.healed.elapsed())),
-            self.operator.unfinished()
-        )))
+            self.operator.unfinished(),
+        );
+        let text = format!("after {waited} without other faults, could not finish {steps}");
+        Err(Failure::new(Code::TestError, text))
     }
 
-    /// A server may end while its peers are away, and rely on being started again.
-    async fn supervise(&self) -> Infallible {
-        loop {
-            sleep(SUPERVISE_INTERVAL).await;
-            if self.healed.elapsed() >= FULL_LOAD_MAX {
-                self.traffic.set_load(Load::Idle);
-            }
-            // If it fails, the machine is reported as not serving.
-            let _ = self.machines.start_servers().await;
+    async fn until_moot(&self, grace: Duration) {
+        self.traffic.until_decided().await;
+        sleep(grace.max(2 * self.machines.longest_restart())).await;
+    }
+
+    /// Awaits `wait` while the services that end are started again.
+    pub(super) async fn supervised<T>(&self, wait: impl Future<Output = T>) -> T {
+        let lower_load = async {
+            sleep(FULL_LOAD_MAX).await;
+            self.traffic.set_load(Load::Idle);
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            result = wait => result,
+            never = self.supervisor.run() => match never {},
+            never = lower_load => never,
         }
     }
 }
 
-/// Returns the cause and the remedy, if a lack of processor time may explain a timeout.
-pub(super) fn overload(load: &HostLoad) -> Option<String> {
-    if let Some(starvation) = load.starvation() {
-        return Some(format!(
-            "{starvation}; use a quieter host, or a longer recovery in [faults]"
-        ));
-    }
-    (load.busy > OVERLOAD_SHARE).then(|| {
-        format!(
-            "a machine was busy for {:.0} % of that time, so it may only be too slow; unless its server spins, use fewer clients, or a longer recovery in [faults]",
-            load.busy * 100.0
-        )
-    })
-}
-
-/// Returns what is missing of a recovery.
-fn lacks(state: &PoolState, healed: Instant, excused: &[String]) -> String {
-    match state.unserved(healed, excused) {
-        unserved if unserved.is_empty() => "no change succeeded".to_owned(),
-        unserved => describe(&unserved),
-    }
-}
-
-/// `n1 was unavailable (connection refused), n2 was unavailable (no leader)`
-pub(super) fn describe(unserved: &BTreeMap<String, String>) -> String {
-    let machines = unserved
-        .iter()
-        .map(|(machine, why)| format!("{machine} was unavailable ({why})"));
-    Vec::from_iter(machines).join(", ")
-}
-
-pub(super) fn round(time: Duration) -> Duration {
-    Duration::from_secs(time.as_secs().max(1))
+/// Returns the rest of a wait in whole seconds. The `starved` share of its time does not count.
+fn time_left(allowed: Duration, elapsed: Duration, starved: f64) -> Duration {
+    let limit = (allowed + elapsed.mul_f64(starved)).min(LIMITS_MAX * allowed);
+    Duration::from_secs(limit.saturating_sub(elapsed).as_secs())
 }
 
 #[cfg(test)]
 mod tests {
-    use mvm_verdict::Verdict;
-
     use super::*;
 
     #[test]
-    fn trouble_of_the_lab_is_no_violation() {
-        let failure = PhaseError::from(Failure::broken("no systemd")).failure();
-        assert_eq!(
-            (failure.conclusion().verdict(), failure.message.as_str()),
-            (Verdict::Unknown, "no systemd")
-        );
+    fn starved_time_extends_a_wait_up_to_a_bound() {
+        for (elapsed, starved, left) in [(60, 0.0, 0), (60, 0.5, 30), (120, 0.5, 0), (170, 1.0, 10)]
+        {
+            let [allowed, elapsed, left] = [60, elapsed, left].map(Duration::from_secs);
+            assert_eq!(time_left(allowed, elapsed, starved), left);
+        }
     }
 }

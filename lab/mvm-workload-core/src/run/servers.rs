@@ -15,9 +15,10 @@ use mvm_lab_core::{
 };
 use mvm_text::{duration::show, listed};
 use mvm_topology::{Container, MachineConfig};
+use mvm_verdict::{Code, Evidence};
 use parking_lot::Mutex;
 
-use super::{inputs, ports, status::with_logged_status, unknown};
+use super::{inputs, ports, status::with_logged_status};
 use crate::{faults::have_one_role, spec::ClientSpec};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -86,10 +87,13 @@ pub(super) async fn find(run: &Run, spec: &ClientSpec, stage: ClusterStage) -> O
                 Err(undecided) => listed(undecided),
             };
             if began.elapsed() >= allowed {
-                return Err(unknown(format!(
-                    "nothing listens on port {port} of {undecided} after {}; if that is intended, {REMEDY}",
-                    show(allowed)
-                )));
+                return Err(Failure::new(
+                    Code::NotReady,
+                    format!(
+                        "nothing listens on port {port} of {undecided} after {}; if that is intended, {REMEDY}",
+                        show(allowed)
+                    ),
+                ));
             }
             *awaited.lock() = format!(" of {undecided}; if that is needless, {REMEDY}");
             sleep(POLL_INTERVAL).await;
@@ -119,15 +123,11 @@ pub(super) async fn find(run: &Run, spec: &ClientSpec, stage: ClusterStage) -> O
     if servers == spec.machines {
         return Ok(spec.clone());
     }
-    let found = spec
-        .with_servers(servers)
-        .and_then(ClientSpec::new)
-        .map_err(|error| Failure::trouble(&error))?;
+    let found = spec.with_servers(servers).and_then(ClientSpec::new)?;
     if stage == ClusterStage::Formed {
         let others = listed(left_out(spec, &found));
-        run.remark(format!(
-            "clients did not use {others}, where nothing listened on port {port}"
-        ));
+        let text = format!("clients did not use {others}, where nothing listened on port {port}");
+        run.report(Evidence::new(Code::PartialCoverage, text).about("servers"));
     }
     Ok(found)
 }
@@ -138,9 +138,8 @@ pub(super) async fn confirm(run: &Run, spec: &ClientSpec, found: &ClientSpec) ->
     for name in left_out(spec, found) {
         if run.machine(name).is_listening(port).await.unwrap_or(false) {
             run.forget_formed(&inputs::of(spec));
-            return Err(unknown(format!(
-                "{name} began to listen on port {port} after the servers were chosen, so it was not tested; {REMEDY}"
-            )));
+            return Err(Failure::new(Code::TestError, format!(
+                "{name} began to listen on port {port} after the servers were chosen, so it was not tested; {REMEDY}")).on(name));
         }
     }
     Ok(())

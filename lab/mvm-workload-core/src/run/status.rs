@@ -59,6 +59,11 @@ pub(super) async fn with_logged_status<T>(
     wait.await
 }
 
+/// Returns a time in whole seconds, for messages.
+pub(super) fn round(time: Duration) -> Duration {
+    Duration::from_secs(time.as_secs().max(1))
+}
+
 /// Records each change of the leader as an event, from which the report draws its lane.
 pub(super) async fn record_leaders(run: &Run, pool: &ClientPool<'_>) -> Infallible {
     let mut leader = None;
@@ -86,7 +91,7 @@ impl Drop for InterruptReporter<'_> {
             return;
         };
         if let Source::Hunt(hunt) = &self.spec.request.source {
-            hunt.add_coverage(&state.coverage);
+            hunt.add_coverage(self.run.folder.path(), &state.coverage);
         }
         state
             .coverage

@@ -40,14 +40,47 @@ fn other_machines_and_services_are_hit_or_named() {
 }
 
 #[test]
-fn other_services_that_are_spared_or_stay_down_are_named() {
+fn a_service_that_runs_and_no_longer_listens_is_unknown() {
     let more = "services.worker.command = ['sleep', '1000']\n\
                 services.db.command = ['sh', '-c', 'mkdir /tmp/lock && exec httpd -f -p 81; sleep 1000']\n";
     let topology = TOPOLOGY.replace("kinds = []", "only.worker = []") + more;
+    let topology = topology.replace("2m", "1s");
     let down = "one no longer listens on port 81";
-    let said = Test::new(&topology, "pass").expect("test . --faults kill --seed 1", 0, down);
+    let said = Test::new(&topology, "pass").expect("test . --faults kill --seed 1", 3, down);
+    assert!(said.contains("[member-down, catching-up]"), "{said}");
+}
+
+#[test]
+fn a_service_that_ends_at_every_start_fails_unless_its_machine_is_exempt() {
+    let topology = two_machines().replace("2m", "1s")
+        + "services.worker.command = ['sh', '-c', 'mkdir /tmp/lock && exec sleep 1000']\n";
+    let (test, command) = (
+        Test::new(&topology, "pass"),
+        "test . --faults kill --seed 1",
+    );
+    let said = test.expect(command, 1, "worker ends at every start");
+    assert_eq!(test.saved(&test.run_of(&said))["broken"], "liveness");
+    test.write(
+        "topology.toml",
+        &(topology + "[verdict]\nallow.member-down = ['two']"),
+    );
+    test.expect(command, 0, "worker on two does not stay up");
+}
+
+#[test]
+fn a_service_that_needs_several_starts_is_supervised_until_it_is_up() {
+    let more = "services.worker.command = ['sh', '-c', \
+                'echo >>/tmp/n; case $(wc -l </tmp/n) in [2-5]) exit 1; esac; exec sleep 1000']\n";
+    let topology = TOPOLOGY.replace("kinds = []", "only.idle = []")
+        + more
+        + "services.idle.command = ['sleep', '1000']";
+    let said = Test::new(&topology, "pass").expect(
+        "test . --faults kill --seed 1",
+        0,
+        "exited by itself 4 times",
+    );
     assert!(
-        said.contains("no faults for one/worker (faults.only"),
+        said.contains("no faults for one/idle (faults.only"),
         "{said}"
     );
 }

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use mvm_clock::{Instant, sleep};
+use mvm_lab_core::observe::ExpectedEnds;
 
 use super::{FaultInjector, restarts::LISTEN_TIMEOUT};
-use crate::incidents::ExpectedEnds;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -25,8 +25,7 @@ impl FaultInjector<'_> {
     }
 
     pub(crate) fn expect_ends(&self, machine: &str, ends: ExpectedEnds) {
-        let now = self.run.recorder.elapsed();
-        self.detector.lock().expect_ends(now, machine, ends);
+        self.run.observer().expect_ends(machine, ends);
     }
 
     pub(crate) async fn stop_server(&self, name: &str) -> Result<(), String> {

@@ -58,26 +58,6 @@ impl FaultInjector<'_> {
         join_all(waits).await;
     }
 
-    /// Returns a remark for each server that does not listen again. The recovery shows only those
-    /// that clients need.
-    pub(crate) async fn missing_servers(&self) -> Vec<String> {
-        let damaged = self.damaged();
-        let mut waits = Vec::new();
-        for name in self.services.keys() {
-            if damaged.contains(name) || self.is_reserved(name) {
-                continue;
-            }
-            let services = self.services(name);
-            for port in services.all().filter_map(|server| server.port) {
-                waits.push(async move {
-                    let listens = self.await_ports(name, &[port]).await;
-                    (!listens).then(|| format!("{name} no longer listens on port {port}"))
-                });
-            }
-        }
-        join_all(waits).await.into_iter().flatten().collect()
-    }
-
     async fn await_ports(&self, machine: &str, ports: &[u16]) -> bool {
         let began = Instant::now();
         let longest = self.longest_restart();

@@ -9,6 +9,7 @@ use mvm_lab_core::{
     operation::RecordedOperation,
 };
 use mvm_text::listed;
+use mvm_verdict::{Code, Evidence};
 
 use super::{FaultInjector, Injection, Services};
 use crate::{
@@ -109,7 +110,8 @@ impl FaultInjector<'_> {
         Some(())
     }
 
-    /// Names the servers that an upgrade may have missed. An interpreter rightly stays the same.
+    /// Names the servers that an upgrade may have missed. An interpreter rightly stays the same,
+    /// and an upgrade that changes nothing at all is refused before the run.
     pub(crate) async fn report_unchanged_servers(&self) {
         let examined = self.state.lock().fingerprints.clone();
         for name in examined.keys() {
@@ -117,10 +119,12 @@ impl FaultInjector<'_> {
         }
         let unchanged = self.state.lock().unchanged.clone();
         if !unchanged.is_empty() {
-            self.run.remark(format!(
+            let text = format!(
                 "an upgrade left the server's executable and command line unchanged on {}",
                 listed(unchanged)
-            ));
+            );
+            self.run
+                .report(Evidence::new(Code::PartialCoverage, text).about(Upgrade.name()));
         }
     }
 
@@ -143,13 +147,15 @@ impl FaultInjector<'_> {
         if !self.listens(name, port.as_slice()).await {
             return;
         }
-        let found = Services::find(machine, site, self.spec).await;
+        let mut found = Services::find(machine, site, self.spec).await;
         if found.main.is_err() {
             return;
         }
         if let Some(programs) = machine.report_crashes().await {
-            self.detector.lock().set_programs(name, programs);
+            self.run.observer().set_programs(name, programs);
         }
+        found.inherit(&self.services(name), machine);
+        self.run.observer().set_servers(name, found.supervised());
         *self.services[name].lock() = Arc::new(found);
         self.state.lock().outdated.remove(name);
     }

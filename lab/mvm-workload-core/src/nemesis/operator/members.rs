@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use mvm_lab_core::observe::ExpectedEnds;
+
 use super::{
     Operator, Procedure,
     steps::{StepName, StepRunner},
 };
-use crate::{faults::Action, incidents::ExpectedEnds};
+use crate::faults::Action;
 
 const JOURNAL_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -15,16 +15,16 @@ use mvm_lab_core::{
 };
 use mvm_text::duration::show;
 use mvm_topology::TestCommand;
+use mvm_verdict::{Code, Evidence};
 
+use super::{
+    cluster::{recall_first_start, remember_first_start, reset_sdk_seeds},
+    errors, inputs, ports,
+    servers::{SETTLING_TIME, container_end},
+    status::with_wait_status,
+};
 use crate::{
     commands::{Templates, read_catalogs, read_output_files},
-    run::{
-        cluster::{recall_first_start, remember_first_start, reset_sdk_seeds},
-        downgrade_to_unknown, inputs, ports,
-        servers::{SETTLING_TIME, container_end},
-        status::with_wait_status,
-        unknown,
-    },
     spec::Spec,
 };
 
@@ -37,6 +37,8 @@ pub(super) struct Harness {
     /// The workload, with the servers that were found.
     pub(super) spec: Spec,
     pub(super) templates: Templates,
+    /// The commands that were found and cannot run.
+    pub(super) gaps: Vec<Evidence>,
     /// The time that the set-up took on this host.
     pub(super) first_start: Duration,
 }
@@ -62,15 +64,16 @@ impl Harness {
             };
             reset_sdk_seeds(run).await;
             let found = Templates::find(run, named).await;
-            let templates = found.inspect_err(|_| run.forget_formed(&inputs))?;
+            let (templates, gaps) = found.inspect_err(|_| run.forget_formed(&inputs))?;
             let spec = find_servers(run, spec, &templates).await?;
             Ok(Harness {
                 spec,
                 templates,
+                gaps,
                 first_start,
             })
         };
-        run.step("start the cluster", started.map_err(downgrade_to_unknown))
+        run.step("start the cluster", started.map_err(errors::of_setup))
             .await
     }
 }
@@ -86,9 +89,12 @@ async fn set_up(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Durati
         let reported = timeout(allowed, until_setup_complete(run));
         let Ok(ended) = with_wait_status(run, allowed, what, reported).await else {
             let allowed = show(allowed);
-            return Err(unknown(format!(
-                "no program reported setup_complete within {allowed}; an entrypoint or a service must, because no test command starts before it. If it is only slow, raise setup in [workload]"
-            )));
+            return Err(Failure::new(
+                Code::NotReady,
+                format!(
+                    "no program reported setup_complete within {allowed}; an entrypoint or a service must, because no test command starts before it. If it is only slow, raise setup in [workload]"
+                ),
+            ));
         };
         ended?;
     } else if !spec.request.is_prepared {
@@ -131,9 +137,12 @@ async fn until_hopeless(run: &Run) -> Outcome {
         until_ready(run).await?;
         sleep(SETTLING_TIME).await;
         if !resembles_harness(run).await {
-            return Err(unknown(format!(
-                "could not find test commands: no machine has {TEMPLATE_DIRECTORY}, and no program reported setup_complete; name commands in [[workload.command]], or use clients, such as --workload register --client etcd"
-            )));
+            return Err(Failure::new(
+                Code::TestError,
+                format!(
+                    "could not find test commands: no machine has {TEMPLATE_DIRECTORY}, and no program reported setup_complete; name commands in [[workload.command]], or use clients, such as --workload register --client etcd"
+                ),
+            ));
         }
     }
     while join_all(run.machines().map(|machine| container_end(machine)))
@@ -142,7 +151,8 @@ async fn until_hopeless(run: &Run) -> Outcome {
     {
         sleep(POLL_INTERVAL).await;
     }
-    Err(unknown(
+    Err(Failure::new(
+        Code::TestError,
         "all containers exited before any test command could run",
     ))
 }
@@ -197,8 +207,7 @@ async fn find_servers(run: &Run, spec: &Spec, templates: &Templates) -> Outcome<
         }
     }
     let servers = if servers.is_empty() { running } else { servers };
-    spec.with_servers(servers)
-        .map_err(|error| Failure::trouble(&error))
+    Ok(spec.with_servers(servers)?)
 }
 
 async fn serves(machine: &Machine) -> Outcome<bool> {

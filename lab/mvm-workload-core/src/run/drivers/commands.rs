@@ -1,0 +1,252 @@
+//! A workload of test commands: `first_`, drivers beside the faults, and the last command.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use async_recursion::async_recursion as boxed;
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, join},
+};
+use mvm_check_core::checkers::Validity;
+use mvm_clock::Watched;
+use mvm_lab_core::{
+    observe::default_properties,
+    scenario::{Outcome, Run},
+};
+use mvm_text::counted;
+use mvm_topology::TestCommand;
+use mvm_verdict::{Code, Evidence};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    commands::{CommandRunner, read_output_files},
+    hunt::Episode,
+    nemesis::{CommandTraffic, FaultInjector, Nemesis, Traffic},
+    run::{
+        cluster::boots_slowly,
+        fault_phase::FaultPhase,
+        harness::Harness,
+        inputs,
+        members::Members,
+        pipeline::{self, Driver},
+        ports,
+        recovery::Recovery,
+        results::Summary,
+        watch::{self, found_violation},
+    },
+    spec::Spec,
+};
+
+/// The least time for the commands after the faults, which retry until the system has recovered.
+const FINISH_TIMEOUT_MIN: Duration = Duration::from_secs(300);
+/// Faults are extended for at most this long to let a first driver complete.
+const SLOW_DRIVER: Duration = Duration::from_secs(180);
+
+/// Sets the system up, and continues as [`pipeline::run`].
+#[boxed]
+pub(in crate::run) async fn run(
+    run: &Run,
+    requested: &Spec,
+    named: &[TestCommand],
+) -> Outcome<Json> {
+    let shared = Arc::new(CommandTraffic::default());
+    let asked = Arc::clone(&shared);
+    let _listener = run
+        .properties()
+        .on_stop_faults(move |lasts| asked.quiet.request(lasts));
+    let starting = Harness::start(run, requested, named);
+    let harness = &watch::unless_violated(run, requested, starting).await?;
+    let (spec, first_start) = (&harness.spec, harness.first_start);
+    let machines = FaultInjector::new(run, spec, boots_slowly(spec, first_start)).await;
+    let driver = CommandDriver {
+        run,
+        requested,
+        harness,
+        shared: &shared,
+        runner: OnceLock::new(),
+        is_driving: Watched::default(),
+        began: run.recorder.elapsed(),
+    };
+    pipeline::run(requested, &driver, &machines, first_start).await
+}
+
+struct CommandDriver<'a> {
+    run: &'a Run,
+    requested: &'a Spec,
+    harness: &'a Harness,
+    shared: &'a CommandTraffic,
+    /// Its template depends on the episode, which is known only during the start.
+    runner: OnceLock<CommandRunner<'a>>,
+    is_driving: Watched<bool>,
+    /// The time of the run at which the set-up had ended.
+    began: Duration,
+}
+
+impl Driver for CommandDriver<'_> {
+    fn traffic(&self) -> Traffic<'_> {
+        Traffic::Commands(self.shared)
+    }
+
+    fn work(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.is_driving.wait_for(|is_driving| *is_driving).await;
+            let note_end = async {
+                self.runner().over().await;
+                let early_end = &self.shared.early_end;
+                early_end.modify(|why| _ = why.get_or_insert("the singleton driver ended"));
+            };
+            match join(note_end, self.runner().drive()).await.1 {}
+        })
+    }
+
+    fn start<'s>(&'s self, faults: &'s mut FaultPhase<'_>) -> BoxFuture<'s, Outcome<Members>> {
+        let (run, spec, templates) = (self.run, &self.harness.spec, &self.harness.templates);
+        Box::pin(async move {
+            // Exits of the set-up are forgotten, and drivers would tolerate a dead server.
+            if let Some(failure) = ports::failed_service(run, self.requested).await {
+                run.forget_formed(&inputs::of(self.requested));
+                return Err(failure);
+            }
+            faults.pass_formed().await?;
+            let record = &mut faults.nemesis.record;
+            record.turn = record.turn.or(faults.episode.as_ref().map(Episode::turn));
+            let (turn, seed) = (record.turn.unwrap_or(record.seed), record.seed);
+            let runner = || CommandRunner::new(run, templates, turn, seed, spec.clients);
+            let first = self.runner.get_or_init(runner).first(spec.section.setup);
+            run.step("start the commands", self.unless_violated(first))
+                .await?;
+            let members = Members::find(run, spec, Vec::new()).await;
+            self.is_driving.set(true);
+            Ok(members)
+        })
+    }
+
+    fn progress(&self) -> String {
+        let commands = counted(self.runner().completed(), "command", "commands");
+        format!("{commands} completed")
+    }
+
+    fn needs_more_time(&self, lasted: Duration) -> bool {
+        self.runner().runs_singleton() || self.runner().lacks_completion() && lasted < SLOW_DRIVER
+    }
+
+    fn end_faults(&self) -> Outcome {
+        self.unless_violated(async { Ok(()) })
+            .now_or_never()
+            .unwrap_or(Ok(()))
+    }
+
+    fn always_finishes(&self) -> bool {
+        false
+    }
+
+    fn finish<'s>(&'s self, recovery: &'s Recovery<'_>, _: &'s Outcome) -> BoxFuture<'s, Outcome> {
+        let finished = self
+            .runner()
+            .finish(FINISH_TIMEOUT_MIN.max(recovery.allowed));
+        Box::pin(
+            self.run
+                .step("finish the commands", self.unless_violated(finished)),
+        )
+    }
+
+    fn may_stop_services(&self) -> bool {
+        self.runner().has_last()
+    }
+
+    fn inspect(&self) -> BoxFuture<'_, Outcome> {
+        Box::pin(async move {
+            for name in read_output_files(self.run, "antithesis_assert").await {
+                let text = format!(
+                    "could not read all of $ANTITHESIS_OUTPUT_DIR on {name}, so a violation may \
+                     have been missed; write to sdk.jsonl"
+                );
+                self.run
+                    .report(Evidence::new(Code::Unobserved, text).on(name));
+            }
+            Ok(())
+        })
+    }
+
+    fn check<'s>(
+        &'s self,
+        nemesis: &'s mut Nemesis<'_>,
+        is_complete: bool,
+    ) -> BoxFuture<'s, Summary> {
+        let mut counts = json!({ "validity": Validity::Valid.to_string() });
+        if let Some(runner) = self.runner.get() {
+            let faults = counted(nemesis.spans.len(), "fault", "faults");
+            self.run.note(format!("{}; {faults}", runner.summary()));
+            counts["commands"] = runner.completed().into();
+        }
+        if is_complete {
+            let gaps = self
+                .harness
+                .gaps
+                .iter()
+                .cloned()
+                .chain(self.runner().gaps());
+            gaps.chain(self.lack_of_results())
+                .for_each(|gap| self.run.report(gap));
+        }
+        Box::pin(std::future::ready(Summary {
+            counts,
+            history: None,
+        }))
+    }
+}
+
+impl<'a> CommandDriver<'a> {
+    fn runner(&self) -> &CommandRunner<'a> {
+        self.runner.get().expect("the commands have started")
+    }
+
+    /// Awaits `work`, unless a violation ends the run.
+    async fn unless_violated(&self, work: impl Future<Output = Outcome>) -> Outcome {
+        let keep_going = self.requested.request.keep_going;
+        let ended = tokio::select! {
+            biased;
+            _ = self.shared.has_violation.wait_for(|has| *has && !keep_going) => {
+                Err(found_violation())
+            }
+            ended = watch::unless_violated(self.run, self.requested, work) => ended,
+        };
+        match !keep_going && watch::has_harm(self.run) {
+            true => Err(found_violation()),
+            false => ended,
+        }
+    }
+
+    fn lack_of_results(&self) -> Option<Evidence> {
+        let runner = self.runner();
+        if !runner.has_commands() && !self.has_program_result(Duration::ZERO) {
+            let text = "the run proves nothing: there are no test commands, and no program \
+                        reported the result of an assertion; if that takes longer, raise --time";
+            Some(Evidence::new(Code::NothingTested, text))
+        } else if !runner.lacks_completion() {
+            None
+        } else if runner.has_last() || self.has_program_result(self.began) {
+            Some(Evidence::new(Code::PartialCoverage, "no driver completed").about("driver"))
+        } else {
+            let text = "the run proves nothing: no driver completed, and no program reported a \
+                        new result; if they are only slow, raise --time";
+            Some(Evidence::new(Code::MissingOperation, text).about("driver"))
+        }
+    }
+
+    /// Returns whether a property other than a default one has had a first result `since` then.
+    fn has_program_result(&self, since: Duration) -> bool {
+        let (run, runner) = (self.run, self.runner());
+        let roles = run.machines().map(|machine| machine.member().config.role());
+        let defaults = roles.flat_map(default_properties).map(|own| own.name);
+        let defaults = Vec::from_iter(defaults.chain(runner.default_properties()));
+        run.properties().snapshot().iter().any(|property| {
+            let mut results = property.first_true.iter().chain(&property.first_false);
+            results.any(|result| Duration::from_millis(result.at_ms) >= since)
+                && !defaults.contains(&property.name)
+        })
+    }
+}
