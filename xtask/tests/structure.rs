@@ -228,6 +228,46 @@ fn internal_crates_have_no_hidden_or_deprecated_items() {
     }
 }
 
+/// Returns whether a line makes a verdict or an effect, rather than comparing or showing one.
+fn chooses_verdict(line: &str) -> bool {
+    let mut uses = line
+        .match_indices("Verdict::")
+        .chain(line.match_indices("Effect::"));
+    uses.any(|(at, name)| {
+        let (before, after) = (&line[..at], &line[at + name.len()..]);
+        let before = before.trim_end_matches("mvm_verdict::");
+        let is_variant =
+            !before.ends_with(char::is_alphabetic) && !after.starts_with(char::is_lowercase);
+        let is_read = ["== ", "!= ", "> ", "< ", ">= ", "<= ", "paint("]
+            .iter()
+            .any(|it| before.ends_with(it))
+            && !before.ends_with("=> ");
+        let is_pattern = after.contains("=>") || before.contains("matches!(");
+        is_variant && !is_read && !is_pattern && !after.contains(".exit_code()")
+    })
+}
+
+#[test]
+fn only_one_crate_decides_a_verdict() {
+    assert!(chooses_verdict("Verdict::Failed => Verdict::Unknown,"));
+    assert!(chooses_verdict("use Verdict::{Failed, Passed};"));
+    assert!(!chooses_verdict("if verdict == Verdict::Passed {"));
+    let mut users = product(&["dependencies"]);
+    users.retain(|_, used| used.contains("mvm-verdict"));
+    assert!(users.contains_key("mvm-lab-core"));
+    for package in all_crates()
+        .iter()
+        .filter(|it| users.contains_key(&stem(it)))
+    {
+        let code = code(&package.join("src"));
+        let lines = Vec::from_iter(code.lines().filter(|line| chooses_verdict(line)));
+        assert!(
+            lines.is_empty(),
+            "{package:?} must report evidence: {lines:#?}"
+        );
+    }
+}
+
 /// The compiler links a dependency only if some code names it.
 #[test]
 fn a_release_build_does_not_link_the_assertion_sdk() {

@@ -421,6 +421,8 @@ const PLAIN_COMMENTS: [&str; 12] = [
     "coordinator/mvm-job-runner",
     "lab/mvm-lab-core",
     "lab/mvm-property",
+    "lab/mvm-suite",
+    "lab/mvm-verdict",
     "checker/mvm-queue-check",
     "lab/mvm-script",
     "subjects/mvm-selftest",

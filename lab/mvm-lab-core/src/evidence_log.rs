@@ -14,6 +14,8 @@ pub(crate) struct EvidenceLog {
     reported: Vec<Evidence>,
     /// The decisive evidence of the workload, which its caller got as an error.
     raised: Option<Evidence>,
+    /// What the caller put before that error's message, such as a traceback.
+    raised_at: String,
     /// The evidence that does not count if the caller catches that error.
     catchable: Vec<Evidence>,
 }
@@ -28,7 +30,11 @@ impl EvidenceLog {
 
     /// Adds the error with which steps have ended.
     pub(crate) fn end_with(&mut self, failure: Evidence, now_ms: u64) {
-        if self.raised.iter().any(|own| is_same(own, &failure)) {
+        let raised = self.raised.as_ref();
+        // A panic and the released `Failure` carry the raised error only as its text.
+        let place = raised.and_then(|own| failure.message.strip_suffix(&own.to_string()));
+        if place.is_some() || raised.is_some_and(|own| is_same(own, &failure)) {
+            self.raised_at = place.unwrap_or_default().to_owned();
             self.catchable.clear();
         } else {
             self.report(failure.within(Context::Fatal), now_ms);
@@ -75,6 +81,10 @@ impl EvidenceLog {
             if self.catchable.iter().any(|caught| is_same(caught, one)) {
                 one.context = Context::Caught;
             }
+        }
+        let is_raised = |one: &&mut Evidence| self.raised.iter().any(|own| is_same(own, one));
+        if let Some(raised) = observed.iter_mut().find(is_raised) {
+            raised.message.insert_str(0, &self.raised_at);
         }
         observed
     }

@@ -24,7 +24,7 @@ pub struct Finding {
     pub evidence: Evidence,
     /// The effect on the verdict.
     pub effect: Effect,
-    /// The change to the topology that would make it a remark.
+    /// The change to the topology that would make it a remark, with those of its code that follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow: Option<String>,
     /// In a hunt, the number of episodes that had it.

@@ -26,9 +26,7 @@ pub fn decide(evidence: &[Evidence], policy: &Policy, scope: Scope) -> Conclusio
             effect = Effect::Unknown;
         }
         Finding {
-            allow: policy
-                .way_to_allow(one)
-                .filter(|_| effect > Effect::Deferred),
+            allow: None,
             evidence: Evidence {
                 doubts,
                 ..one.clone()
@@ -37,9 +35,7 @@ pub fn decide(evidence: &[Evidence], policy: &Policy, scope: Scope) -> Conclusio
             episodes: None,
         }
     });
-    let mut findings = Vec::from_iter(findings);
-    drop_moot_gaps(&mut findings);
-    findings.into()
+    conclude(findings.collect(), policy)
 }
 
 /// Adds up the episodes of a hunt or a shard, and [decides](decide) its `own` evidence.
@@ -77,8 +73,7 @@ pub fn decide_hunt<'c>(
         }
     }
     findings.extend_from_slice(decide(&own, policy, scope).findings());
-    drop_moot_gaps(&mut findings);
-    findings.into()
+    conclude(findings, policy)
 }
 
 impl Evidence {
@@ -116,6 +111,24 @@ fn excuses(doubt: &Evidence, harm: &Evidence) -> bool {
         || has(Trait::ExcusesLater) && is_later
         || has(Trait::ExcusesUnavailability) && is_unavailability
         || has(Trait::ExcusesTimeouts) && is_unavailability && harm.waited_ms.is_some()
+}
+
+/// Gives the first finding of each code the line that allows all of them.
+fn conclude(mut findings: Vec<Finding>, policy: &Policy) -> Conclusion {
+    drop_moot_gaps(&mut findings);
+    findings.iter_mut().for_each(|finding| finding.allow = None);
+    let mut findings = Conclusion::from(findings).findings().to_vec();
+    for same in findings.chunk_by_mut(|one, next| one.evidence.code == next.evidence.code) {
+        let code = same[0].evidence.code;
+        let open = same
+            .iter()
+            .filter(|it| !it.is_remark() && it.evidence.context != Context::Fatal);
+        let open = Vec::from_iter(open.map(|finding| &finding.evidence));
+        if code.is_configurable() && !open.is_empty() {
+            same[0].allow = Some(policy.way_to_allow(code, &open));
+        }
+    }
+    findings.into()
 }
 
 /// A failure or a signal ends a test early, so its gaps in coverage say nothing.

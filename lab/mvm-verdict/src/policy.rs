@@ -1,6 +1,6 @@
 //! The part of the policy that depends on the test: its rules that allow or deny codes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,9 @@ pub struct Policy {
     pub rules: Vec<Rule>,
     /// The group of each machine that has one.
     pub groups: BTreeMap<String, String>,
+    /// Machines, each with its own name or its group's if that also names one of its services. For
+    /// the exit of a service, such a name means the service.
+    pub shadowed: BTreeSet<(String, String)>,
     /// The language in which rules are suggested.
     pub syntax: Syntax,
 }
@@ -81,8 +84,20 @@ impl Policy {
         });
         let machine = evidence.machine.as_ref();
         let group = machine.and_then(|machine| self.groups.get(machine));
-        let names = [evidence.subject.as_ref(), machine, group];
-        let names = names.into_iter().flatten().map(|name| Some(stem(name)));
+        let is_shadowed = |name: &String| {
+            evidence.code == Code::Exit
+                && evidence.subject.is_some()
+                && machine.is_some_and(|own| self.shadowed.contains(&(own.clone(), name.clone())))
+        };
+        let wider = machine
+            .into_iter()
+            .chain(group)
+            .filter(|name| !is_shadowed(name));
+        let names = evidence
+            .subject
+            .iter()
+            .chain(wider)
+            .map(|name| Some(stem(name)));
         names.chain([None]).find_map(|name| {
             let named = |rule: &&Rule| rule.name.as_deref().map(stem) == name;
             let rules = rules.clone().filter(named);
@@ -90,25 +105,35 @@ impl Policy {
         })
     }
 
-    /// Returns the instruction that makes this evidence a remark, if there is one.
-    pub(crate) fn way_to_allow(&self, evidence: &Evidence) -> Option<String> {
-        if !evidence.code.is_configurable() || evidence.context == Context::Fatal {
-            return None;
+    /// Returns the instruction that makes all this evidence of one code remarks. Its line also has
+    /// the names that are allowed already, because a key may occur only once.
+    pub(crate) fn way_to_allow(&self, code: Code, evidence: &[&Evidence]) -> String {
+        let named_by = |level| {
+            let rules = self.rules.iter().filter(move |rule| {
+                (rule.code, rule.level) == (code, level) && !rule.is_of_workload
+            });
+            rules.map(|rule| rule.name.as_deref())
+        };
+        let names = evidence
+            .iter()
+            .map(|one| one.subject.as_deref().or(one.machine.as_deref()));
+        let is_needed =
+            |denied: Option<&str>| names.clone().any(|name| name.map(stem) == denied.map(stem));
+        if named_by(Level::Deny).any(is_needed) {
+            return format!("remove it from deny.{code}");
         }
-        let code = evidence.code.name();
-        let name = evidence.subject.as_ref().or(evidence.machine.as_ref());
-        let is_denied_by_name = self.rule_for(evidence).is_some_and(|rule| {
-            !rule.is_of_workload && rule.name.as_deref().map(stem) == name.map(|name| stem(name))
-        });
-        if is_denied_by_name {
-            return Some(format!("remove it from deny.{code}"));
-        }
+        let names: Option<BTreeSet<&str>> = names
+            .chain(named_by(Level::Allow).filter(Option::is_some))
+            .collect();
         // TOML and YAML both accept this JSON.
-        let names = name.map_or(true.into(), |name| serde_json::json!([name]));
-        Some(match self.syntax {
+        let names = names.map_or("true".to_owned(), |names| {
+            serde_json::json!(names).to_string()
+        });
+        match self.syntax {
             Syntax::Toml => format!("add to [verdict]: allow.{code} = {names}"),
-            Syntax::Compose => format!("add to x-mvm-ci: verdict: {{allow: {{{code}: {names}}}}}"),
-        })
+            Syntax::Compose => format!("add to x-mvm-ci: verdict: {{allow: {{{code}: {names}}}}}")
+                .replace('$', "$$"),
+        }
     }
 }
 

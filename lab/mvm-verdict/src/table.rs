@@ -56,6 +56,9 @@ codes! {
     MachineLost "machine-lost" Unknown [Fixed, ExcusesLater, Spoils]
         "QEMU died, or stopped the guest."
         "Check the host's memory and kernel log. If KVM fails, use `--accelerator tcg`."
+    NotStarted "not-started" Unknown [Fixed, ExcusesLater]
+        "A machine that a script started in the background did not come up."
+        "Correct the cause that the message names."
     VolumeLimit "volume-limit" Unknown [ExcusesAll]
         "A program needed something that volumes lack between machines, so the run could not have \
          failed."

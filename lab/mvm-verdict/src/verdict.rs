@@ -10,7 +10,7 @@ pub enum Verdict {
     Passed,
     /// The system under test violated a guarantee.
     Failed,
-    /// The lab itself failed, so nothing is known about the system under test.
+    /// The evidence supports neither a pass nor a failure.
     Unknown,
     /// The host lacks something the run needs; nothing was run.
     Unfit,
@@ -28,7 +28,7 @@ pub const EXIT_CODES: &[(u8, &str)] = &[
     (2, "usage: the command line or a configuration is wrong"),
     (
         3,
-        "unknown: the lab had trouble, nothing is known about the system under test",
+        "unknown: the test could not decide; its last lines say why",
     ),
     (
         4,
@@ -41,6 +41,18 @@ pub const EXIT_CODES: &[(u8, &str)] = &[
 ];
 
 impl Verdict {
+    /// Returns the verdict of several tests together, or a pass if there are none.
+    pub fn worst(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
+        let worst = verdicts.into_iter().max_by_key(|verdict| match verdict {
+            Verdict::Passed => 0,
+            Verdict::Unfit => 1,
+            Verdict::Unknown => 2,
+            Verdict::Failed => 3,
+            Verdict::Interrupted => 4,
+        });
+        worst.unwrap_or(Verdict::Passed)
+    }
+
     /// Returns the exit code, one of [`EXIT_CODES`].
     pub fn exit_code(self) -> u8 {
         match self {

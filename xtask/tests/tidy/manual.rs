@@ -54,6 +54,8 @@ fn links(line: &str) -> Vec<String> {
 fn anchors(page: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     for (_, line) in prose(page) {
+        let explicit = line.split("<a id=\"").skip(1);
+        anchors.extend(explicit.flat_map(|rest| Some(rest.split_once('"')?.0.to_owned())));
         if !line.starts_with('#') {
             continue;
         }

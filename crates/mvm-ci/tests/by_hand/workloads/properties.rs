@@ -61,11 +61,7 @@ fn a_pass_mentions_an_unfinished_message() {
         r#"if count == 1: open(os.environ['ANTITHESIS_SDK_LOCAL_OUTPUT'], 'a').write('{"antithesis_assert":{')"#,
     );
     for command in ["test .", "test . --for 1s"] {
-        test.expect(
-            command,
-            0,
-            "; an SDK message was cut off",
-        );
+        test.expect(command, 0, "; an SDK message was cut off");
     }
 }
 
