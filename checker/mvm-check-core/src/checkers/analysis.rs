@@ -27,7 +27,6 @@ pub struct Analysis {
     /// Possible problems of the history's file.
     pub(super) warnings: Vec<String>,
     pub(super) notes: Vec<String>,
-    pub(super) excused_elements: usize,
     /// Of an invalid history of transactions.
     pub(super) levels: Option<Levels>,
 }
@@ -65,12 +64,6 @@ impl Analysis {
     /// Returns remarks that do not change the verdict, such as what unknown outcomes may hide.
     pub fn notes(&self) -> &[String] {
         &self.notes
-    }
-
-    /// Returns the number of acknowledged elements that a drained queue never delivered, and that
-    /// dequeues of unknown outcome may have taken.
-    pub const fn excused_elements(&self) -> usize {
-        self.excused_elements
     }
 
     /// Returns invalid if there is an anomaly, and otherwise unknown if there is a doubt.

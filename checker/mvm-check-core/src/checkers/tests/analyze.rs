@@ -121,16 +121,16 @@ fn total_queue_is_valid_only_if_jepsen_accepts_it() {
     let mut own = Settings::new(DataModel::Queue);
     own.at_least_once = true;
     let both = [own, Settings::named("total-queue").unwrap()];
-    for (middle, drained, expected, excused) in [
-        ("dequeue nil info nil", "ok []", [Valid, Unknown], 1),
-        ("dequeue nil info nil", "ok [1]", [Valid, Valid], 0),
-        ("dequeue nil info nil", "fail nil", [Unknown, Unknown], 0),
-        ("dequeue nil fail nil", "ok []", [Invalid, Invalid], 0),
-        ("dequeue nil ok nil", "ok [1]", [Valid, Unknown], 0),
-        ("drain nil info nil", "ok []", [Unknown, Unknown], 0),
-        ("enqueue 1 ok 1", "ok [1]", [Valid, Invalid], 0),
-        ("enqueue 1 ok 1", "ok [1 1]", [Valid, Valid], 0),
-        ("enqueue 1 info 1", "ok [1]", [Valid, Valid], 0),
+    for (middle, drained, expected) in [
+        ("dequeue nil info nil", "ok []", [Valid, Unknown]),
+        ("dequeue nil info nil", "ok [1]", [Valid, Valid]),
+        ("dequeue nil info nil", "fail nil", [Unknown, Unknown]),
+        ("dequeue nil fail nil", "ok []", [Invalid, Invalid]),
+        ("dequeue nil ok nil", "ok [1]", [Valid, Unknown]),
+        ("drain nil info nil", "ok []", [Unknown, Unknown]),
+        ("enqueue 1 ok 1", "ok [1]", [Valid, Invalid]),
+        ("enqueue 1 ok 1", "ok [1 1]", [Valid, Valid]),
+        ("enqueue 1 info 1", "ok [1]", [Valid, Valid]),
     ] {
         let text = edn(&format!(
             "0 enqueue 1 ok 1 | 1 {middle} | 2 drain nil {drained}"
@@ -138,7 +138,6 @@ fn total_queue_is_valid_only_if_jepsen_accepts_it() {
         for (settings, expected) in both.iter().zip(expected) {
             let analysis = of_file(&text, settings).unwrap();
             assert_eq!(analysis.validity(), expected, "{text}");
-            assert_eq!(analysis.excused_elements(), excused, "{text}");
         }
     }
 }

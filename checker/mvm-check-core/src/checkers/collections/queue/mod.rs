@@ -156,7 +156,6 @@ impl<'a> Summary<'a> {
         ] {
             tally.doubt(analysis, |_| reason.to_owned());
         }
-        analysis.excused_elements = self.excused;
         if self.excused > 0 && settings.follows_jepsen {
             let reason = format!(
                 "{} never delivered: either lost, as Jepsen assumes, or taken by dequeues of \
