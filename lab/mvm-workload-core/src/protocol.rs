@@ -17,7 +17,8 @@ pub(crate) const OPEN: &str = "open";
 pub(crate) const SETUP: &str = "setup";
 /// Succeeds once the server of the client's machine has what `setup` created, and replicates.
 pub(crate) const READY: &str = "ready";
-/// Has a built-in client write something that no workload sees, and return its key.
+/// Has a built-in client write something that no workload sees, and return its key; null if its
+/// user may not.
 pub(crate) const WRITE_MARKER: &str = "write-marker";
 /// Returns whether the server of a built-in client's machine has that marker; null if clients would
 /// send no write there.
@@ -38,6 +39,8 @@ pub(crate) const UNSUPPORTED: &str = "unsupported";
 pub(crate) const UNAUTHORIZED: &str = "unauthorized";
 /// The beginning of the error of a client that does not find what `setup` created.
 pub(crate) const MISSING: &str = "missing";
+/// Marks a server that may have been promoted, in the error of a client that finds no primary.
+pub(crate) const UNCLEAR_ROLE: &str = "unclear-role";
 
 /// An operation, as a client reads it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -169,7 +169,10 @@ fn a_writable_replica_gets_changes_only_after_its_promotion() {
     client.expect_error(&on("k1", "write", 8), "the server is no longer a primary");
     // As for a backup.
     sql(replica, "stop slave");
-    client.expect_error(&read, "could not connect: found no primary");
+    client.expect_error(
+        &read,
+        "could not connect: found no primary (n1: unclear-role",
+    );
     sql(replica, "set global read_only = 0");
     client.until(&call("leader", ()), "n1");
     client.succeed(&on("k1", "write", 9));

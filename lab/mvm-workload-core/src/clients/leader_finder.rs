@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use super::ClientError;
-use crate::protocol::ClientConfig;
+use crate::protocol::{ClientConfig, UNCLEAR_ROLE};
 
 /// The limit of a round.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -34,6 +34,11 @@ pub(super) trait LeaderProbe: Sized + Send + 'static {
     ) -> impl Future<Output = Result<Self, ClientError>> + Send;
 
     fn view(&mut self) -> impl Future<Output = Result<ClusterView, ClientError>> + Send;
+
+    /// Whether the server may be meant as the primary, although its last view does not say so.
+    fn may_be_promoted(&self) -> bool {
+        false
+    }
 }
 
 /// One server's view of its cluster.
@@ -186,6 +191,9 @@ impl<P: LeaderProbe> LeaderFinder<P> {
 
     fn no_leader(&self) -> ClientError {
         let states = self.servers.iter().map(|server| match &server.view {
+            Some(Ok(_)) if server.connection.as_ref().is_some_and(P::may_be_promoted) => {
+                format!("{}: {UNCLEAR_ROLE}", server.machine)
+            }
             Some(Ok(_)) => format!("{}: not the primary", server.machine),
             Some(Err(error)) => format!("{}: {error}", server.machine),
             None => format!("{}: no response", server.machine),

@@ -40,8 +40,6 @@ const LOGIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pause between two reads of a marker at a replica.
 const MARKER_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The error of an operation during which its server became a replica.
-const DEMOTED: &str = "the server is no longer a primary";
 
 /// Returns whether a client supports `store` and `fetch`.
 pub(crate) fn has_records(name: &str) -> bool {
@@ -253,6 +251,10 @@ async fn respond(client: &mut impl Client, call: &Call, deadline: Deadline) -> A
         match (call.f.as_str(), error) {
             (protocol::SETUP, ClientError::Unauthorized(_)) if !grace.has_passed() => {
                 tokio::time::sleep(LOGIN_RETRY_INTERVAL).await;
+            }
+            // The user may be limited to the keys and commands of its workload.
+            (protocol::WRITE_MARKER, ClientError::Unauthorized(_)) => {
+                return Answer::ok(serde_json::Value::Null);
             }
             // These ask about a system that is still forming, so no error is final.
             (protocol::OPEN | protocol::READY, error) => return Answer::fail(error.to_string()),

@@ -74,6 +74,8 @@ pub(super) struct Connection {
     is_alone: bool,
     /// The id of a source that replicated from this server in turn, at the last check.
     peer: Option<String>,
+    /// Whether it was writable and its replication stopped on purpose, at the last check.
+    is_detached: bool,
     /// The quoted name of the database.
     database: String,
     /// The database is selected on first use, since `setup` may have to create it.
@@ -96,6 +98,7 @@ impl LeaderProbe for Connection {
             is_mariadb: modes.column(&["Value"]).concat().contains("MariaDB"),
             is_alone: config.nodes.len() == 1,
             peer: None,
+            is_detached: false,
             wire,
             database: format!("`{}`", database.replace('`', "``")),
             is_selected: false,
@@ -116,6 +119,10 @@ impl LeaderProbe for Connection {
         self.wire.query("rollback").await?;
         Ok(view)
     }
+
+    fn may_be_promoted(&self) -> bool {
+        self.is_detached
+    }
 }
 
 impl Connection {
@@ -127,6 +134,7 @@ impl Connection {
             leader,
             term,
         };
+        self.is_detached = false;
         if self.is_read_only().await? {
             return Ok(view(None, 0));
         }
@@ -177,6 +185,7 @@ impl Connection {
         {
             return Ok(false);
         }
+        self.is_detached = true;
         Ok(self.is_alone
             || !show(&mut self.wire, READ_ONLY_WAS_SET)
                 .await?
@@ -277,6 +286,12 @@ impl SqlConnection for Connection {
         // Outside a transaction this is cheaper, but a proxy may pass it to a replica.
         Ok(self.replication != Replication::Galera
             && self.role().await?.leader.is_none()
+            && self.view().await?.leader.is_none())
+    }
+
+    async fn is_fenced(&mut self) -> Result<bool, ClientError> {
+        Ok(self.replication != Replication::Galera
+            && self.is_read_only().await?
             && self.view().await?.leader.is_none())
     }
 

@@ -16,7 +16,7 @@ use redis::{
 use serde_json::{Value, json};
 
 use super::{
-    Client, ClientError, DEMOTED, MARKER_POLL_INTERVAL,
+    Client, ClientError, MARKER_POLL_INTERVAL,
     deadline::Deadline,
     done_if, is_local, is_single_read,
     leader_finder::{ClusterView, Leader, LeaderFinder, LeaderProbe, PROBE_TIMEOUT},
@@ -124,20 +124,14 @@ impl Redis {
         self.node = Some(node.clone());
         server.deadline = deadline;
         // A master that becomes a replica keeps its connections. It serves reads and the comparison
-        // of a `cas`, and may be configured to take writes.
-        let guards_change = !is_single_read(call) && self.config.nodes.len() > 1;
-        if guards_change {
+        // of a `cas`, and may be configured to take writes. A later demotion does not revoke an
+        // acknowledgement: that is how writes get lost.
+        if !is_single_read(call) && self.config.nodes.len() > 1 {
             deadline.connect(server.expect_master()).await?;
         }
         // An error drops the connection.
         let answer = server.execute(call, self.config.kind).await?;
-        if guards_change {
-            match server.is_master().await {
-                Ok(true) => {}
-                Ok(false) => return Err(ClientError::unknown(DEMOTED)),
-                Err(_) => return Ok(answer),
-            }
-        } else if is_single_read(call) && !is_local {
+        if is_single_read(call) && !is_local {
             server.expect_master().await?;
         }
         *self.cached(is_local) = Some((node, server));
@@ -229,7 +223,10 @@ impl Redis {
         if self.master.insert(master).0 == self.config.node {
             return Ok(Answer::ok(Value::Null));
         }
-        let marker = self.write_marker(deadline).await?;
+        let marker = match self.write_marker(deadline).await {
+            Err(ClientError::Unauthorized(_)) => return Ok(Answer::ok(Value::Null)),
+            written => written?,
+        };
         self.node = None;
         while !deadline.has_passed() {
             match own.has(&marker).await {

@@ -10,18 +10,19 @@ use serde_json::{Value, json};
 
 use self::operations::Session;
 use super::{
-    Client, ClientError, DEMOTED, MARKER_POLL_INTERVAL,
+    Client, ClientError, MARKER_POLL_INTERVAL,
     deadline::Deadline,
     is_local, is_read,
     leader_finder::{Leader, LeaderFinder, LeaderProbe},
     new_marker, no_faults, not_replicated, ready_without_login,
 };
-use crate::protocol::{self, Answer, Call, ClientConfig};
+use crate::protocol::{self, Answer, Call, ClientConfig, Completion};
 
 /// Clients that wrote to replicas would make a correct system fail.
 const AMBIGUOUS: &str = "several servers are writable, and the user may not see which are \
     replicas; set read_only on these, or allow the user SHOW REPLICA STATUS";
 
+const DEMOTED: &str = "the server is no longer a primary";
 const CONGESTED: &str = "a quarter of the server's connections wait for a lock or a replica";
 /// Each attempt at a congested server costs it a new connection.
 const CONGESTED_PAUSE: Duration = Duration::from_secs(2);
@@ -82,6 +83,11 @@ pub(super) trait SqlConnection: LeaderProbe {
 
     /// Whether a primary has become a replica.
     async fn is_demoted(&mut self) -> Result<bool, ClientError>;
+
+    /// Whether the server has become read-only in a way that a privileged user overrides.
+    async fn is_fenced(&mut self) -> Result<bool, ClientError> {
+        Ok(false)
+    }
 
     /// Whether replication into this server has ended at an error, as far as the user may see.
     async fn has_broken_source(&mut self) -> Result<bool, ClientError> {
@@ -232,11 +238,15 @@ impl<C: SqlConnection> SqlClient<C> {
         let answer = session.execute(call).await;
         self.has_timed_out = deadline.has_passed();
         let answer = answer?;
-        if checks_role {
-            match deadline.request(connection.is_demoted()).await {
+        if checks_role && is_read(call) {
+            if deadline.request(connection.is_demoted()).await? {
+                return Err(ClientError::NotDone(DEMOTED.to_owned()));
+            }
+        } else if checks_role && answer.end == Completion::Ok {
+            // A demotion alone does not revoke an acknowledgement: that is how writes get lost.
+            match deadline.request(connection.is_fenced()).await {
                 Ok(false) => {}
                 Ok(true) => return Err(ClientError::unknown(DEMOTED)),
-                Err(error) if is_read(call) => return Err(error),
                 Err(_) => return Ok(answer),
             }
         }

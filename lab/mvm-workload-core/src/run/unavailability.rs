@@ -19,6 +19,7 @@ use super::{
 use crate::{
     nemesis::FaultInjector,
     pool::{ClientPool, PoolState},
+    protocol::UNCLEAR_ROLE,
 };
 
 /// The time for a second `setup`, and then for the clients to succeed.
@@ -124,6 +125,11 @@ impl Unavailability<'_> {
             return Some(Evidence::new(Code::ClientStalled, text));
         }
         let (machines, unserved) = (self.machines, state.unserved(self.healed, &[]));
+        if unserved.values().any(|why| why.contains(UNCLEAR_ROLE)) {
+            let text = "clients do not use a writable replica whose replication is only stopped; \
+                        if it was promoted, have the failover run RESET REPLICA ALL";
+            return Some(Evidence::new(Code::NeedsMember, text));
+        }
         let damaged = machines.damaged();
         let mut down = self.excused.clone();
         down.retain(|name| {

@@ -150,3 +150,26 @@ fn only_what_was_rolled_back_was_surely_not_done() {
         assert_eq!(was_rolled_back(code), expected, "{code}");
     }
 }
+
+#[tokio::test]
+async fn an_acknowledgement_outlasts_a_demotion() {
+    let mut has_written = false;
+    let old = Mock::postgres(move |query| {
+        has_written |= query.starts_with("insert");
+        match query {
+            "select pg_is_in_recovery()" => row("f"),
+            TIMELINE | CAN_PUBLISH => row("1"),
+            SUBSCRIBED if has_written => row("1"),
+            _ => success(&[]),
+        }
+    })
+    .await;
+    let other = Mock::postgres(|_| Reply::Close).await;
+    let mut client = Postgres::new(ClientConfig::at(
+        DataModel::Register,
+        &[&old.address, &other.address],
+    ));
+    for expected in [Completion::Ok, Completion::Fail] {
+        assert_eq!(run(&mut client, "write", json!(7)).await.end, expected);
+    }
+}

@@ -208,3 +208,44 @@ async fn a_server_that_hides_its_replication_is_ready() {
         assert_eq!(answer.end, expected, "{reply}");
     }
 }
+
+#[tokio::test]
+async fn an_acknowledgement_outlasts_a_demotion() {
+    let mut role = "master";
+    let old = Mock::redis(move |command| {
+        if command == "ROLE" {
+            return Reply::with(list(&[role]));
+        }
+        role = "slave";
+        Reply::with("+OK\r\n")
+    })
+    .await;
+    let other = Mock::redis(|_| Reply::Close).await;
+    let mut redis = Redis::new(ClientConfig::at(
+        DataModel::Register,
+        &[&old.address, &other.address],
+    ));
+    for expected in [Completion::Ok, Completion::Fail] {
+        assert_eq!(run(&mut redis, "write", json!(7)).await.end, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_user_needs_no_privilege_for_markers() {
+    let replica = Mock::redis(|command| match command {
+        "ROLE" => Reply::with(list(&["slave"])),
+        _ => Reply::with("-NOPERM no\r\n"),
+    })
+    .await;
+    let server = master(|_| Reply::with("-NOPERM no\r\n")).await;
+    let mut redis = Redis::new(ClientConfig::at(
+        DataModel::Queue,
+        &[&replica.address, &server.address],
+    ));
+    for f in [protocol::WRITE_MARKER, protocol::READY] {
+        assert_eq!(
+            run(&mut redis, f, Value::Null).await,
+            Answer::ok(Value::Null)
+        );
+    }
+}

@@ -43,6 +43,9 @@ impl ClientLauncher<'_> {
         // Each round has a new marker, since a server that joins may drop or skip earlier data.
         loop {
             let written = self.write_marker(&mut sessions[writer], allowed).await?;
+            if written.value.is_null() {
+                return Ok(());
+            }
             let asked = sessions
                 .iter_mut()
                 .map(|session| self.lacks_marker(session, &written.value, wait, allowed));
