@@ -178,6 +178,10 @@ impl Service {
         matches!(self.ended.get(), Some(ServiceEnd::Exited(_)))
     }
 
+    pub(crate) fn has_succeeded(&self) -> bool {
+        matches!(self.ended.get(), Some(ServiceEnd::Exited(Some(status))) if status.success())
+    }
+
     /// Ends the service: `SIGTERM`, and `SIGKILL` after `grace`. Returns how it ended.
     pub(crate) async fn stop(self, grace: Duration) -> String {
         self.signal(SIGTERM).await;
@@ -230,7 +234,7 @@ impl Service {
 #[derive(Clone)]
 enum ServiceEnd {
     /// The guest reported this exit status.
-    Exited(String),
+    Exited(Option<ExitStatus>),
     /// The agent channel failed with this error. The service may still run.
     ChannelLost(String),
     /// The lab stopped following the service.
@@ -240,7 +244,8 @@ enum ServiceEnd {
 impl ServiceEnd {
     fn into_text(self) -> String {
         match self {
-            Self::Exited(status) => status,
+            Self::Exited(Some(status)) => status.to_string(),
+            Self::Exited(None) => "no exit status".to_owned(),
             Self::ChannelLost(error) => format!("lost: {error}"),
             Self::Unfollowed => "its task was ended".to_owned(),
         }
@@ -301,8 +306,8 @@ async fn log_output(
             if let Some(status) = status {
                 place.publish(Activity::ServiceExited(&service, status));
             }
-            let how = status.map_or("no exit status".to_owned(), |status| status.to_string());
-            (ServiceState::Ended(how.clone()), ServiceEnd::Exited(how))
+            let how = ServiceEnd::Exited(status);
+            (ServiceState::Ended(how.clone().into_text()), how)
         }
         // The service keeps running, and is followed again after the checkpoint.
         Err(AgentError::Closed(ChannelEnd::Parted)) => return followed.offset(),

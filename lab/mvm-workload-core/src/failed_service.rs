@@ -1,6 +1,6 @@
 //! Services of the topology that have ended with an error.
 
-use mvm_lab_core::{ExitStatus, machine::Machine};
+use mvm_lab_core::machine::Machine;
 
 const LINES_KEPT: usize = 8;
 
@@ -18,7 +18,9 @@ impl FailedService {
         let mut failed = Vec::new();
         for service in &machine.member().config.services {
             let how = machine.service_ended(&service.name).await;
-            if let Some(how) = how.filter(|how| *how != ExitStatus::Code(0).to_string()) {
+            if let Some(how) = how
+                && !machine.has_service_succeeded(&service.name).await
+            {
                 let log = std::fs::read(machine.service_log(&service.name)).unwrap_or_default();
                 let log = String::from_utf8_lossy(&log);
                 let lines = Vec::from_iter(log.lines());

@@ -8,8 +8,9 @@ use mvm_lab_core::{
 };
 use mvm_verdict::{Code, Evidence};
 
-/// The nodes' minimum election timeout.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// A quarter of the nodes' minimum election timeout. A stall that causes an election then covers a
+/// whole window, wherever it begins.
+const LOAD_WINDOW: Duration = Duration::from_millis(250);
 
 /// The duration of some work, and the load during it.
 pub(super) struct Timing {
@@ -54,7 +55,7 @@ pub(super) fn timed_closely<T>(
         let (mut window, mut doubts) = (began, Vec::new());
         let watch = async {
             while doubts.is_empty() {
-                tokio::time::sleep(ELECTION_TIMEOUT).await;
+                tokio::time::sleep(LOAD_WINDOW).await;
                 doubts = lab.load().since(window, |_| true).doubts();
                 window = lab.load().mark();
             }
@@ -101,7 +102,7 @@ mod tests {
         let topology = Topology::new(vec![MachineConfig::new("node1")]);
         test_cluster(topology, async |run| {
             let stalled = async {
-                std::thread::sleep(ELECTION_TIMEOUT);
+                std::thread::sleep(Duration::from_secs(1));
                 Err::<(), _>(Failure::broken("late"))
             };
             let failure = in_time(&run.lab, stalled).await.unwrap_err();

@@ -120,13 +120,14 @@ fn a_message_in_another_file_counts() {
 }
 
 #[test]
-fn a_container_must_be_healthy_again_unless_a_last_command_ran() {
-    let last = "{name: finally_x, machine: one, run: 'true'}";
-    for (last, code, words) in [
-        ("", 1, "not healthy after"),
-        (last, 0, "but not at the end"),
+fn a_container_must_be_healthy_again_unless_the_last_command_stops_it() {
+    let last = "{name: finally_x, machine: one, run: touch /tmp/sick}";
+    for (file, last, code, words) in [
+        ("sick", "", 1, "not healthy after"),
+        ("sick", last, 1, "not healthy after"),
+        ("other", last, 0, "but not at the end"),
     ] {
-        let driver = "{name: serial_driver_x, machine: one, run: touch /tmp/sick}";
+        let driver = format!("{{name: serial_driver_x, machine: one, run: touch /tmp/{file}}}");
         let settings =
             format!("faults: {{recovery: 1s}}, workload: {{command: [{driver}, {last}]}}");
         container("sdk.jsonl", "", &settings)

@@ -101,6 +101,11 @@ impl Machine {
         self.services.inspect(name, Service::has_exited).await == Some(true)
     }
 
+    /// Returns whether the service has exited with 0.
+    pub async fn has_service_succeeded(&self, name: &str) -> bool {
+        self.services.inspect(name, Service::has_succeeded).await == Some(true)
+    }
+
     /// Returns the file a service's output goes to.
     pub fn service_log(&self, name: &str) -> PathBuf {
         self.common.folder.service_log(self.name(), name)

@@ -346,10 +346,6 @@ impl IncidentDetector {
         } else {
             machine.startups.stage(at, service)
         };
-        if !matches!(origin, ExitOrigin::ControlProcess) {
-            machine.startups.note_restart(at, service);
-            machine.crashes.note_end(at, service);
-        }
         // A parent may see its child die, and end in any way just before its own signal arrives.
         let was_target = machine.boot.killed.remove(stem(service));
         let was_killed = (was_target || signal_of(status) == Some(SIGKILL))
@@ -364,6 +360,13 @@ impl IncidentDetector {
             *machine.failed_ends.entry(service.to_owned()).or_default() += 1;
         }
         let is_explained = was_killed || machine.is_excused(at);
+        if is_main {
+            if has_failed && !is_explained && stage != Stage::Stopping {
+                machine.startups.note_failure(at, service);
+            }
+            machine.startups.note_restart(at, service);
+            machine.crashes.note_end(at, service);
+        }
         if !is_explained && self.pending.len() < ENTRIES_MAX {
             let (machine, service) = (name.to_owned(), service.to_owned());
             self.pending.push_back(PendingExit {

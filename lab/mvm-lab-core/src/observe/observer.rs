@@ -253,6 +253,12 @@ impl RunObserver {
         counts.get(service).copied().unwrap_or(0)
     }
 
+    /// Returns the time from a restart of a service or unit to its latest unexplained failure.
+    pub fn failed_life(&self, machine: &str, service: &str) -> Option<Duration> {
+        let mut detector = self.detector.lock();
+        detector.machine(machine).startups.failed_life(service)
+    }
+
     /// Sets the ends that an operator fault explains from now on.
     pub fn expect_ends(&self, machine: &str, ends: ExpectedEnds) {
         self.detector

@@ -252,7 +252,8 @@ fn is_crash_report(line: &str) -> bool {
         && has(&["got", "received", "caught", "crash", "crashed", "fatal", "bug"])
         // A supervisor reports the end of another process, or a program lists its handlers.
         && !has(&["child", "exited", "killed", "terminated"])
-        && !["install", "regist", "enabl", "handlers"].iter().any(|stem| lower.contains(stem))
+        && !has(&["register", "registered", "registering", "handlers"])
+        && !["install", "enabl"].iter().any(|stem| lower.contains(stem))
 }
 
 /// Returns whether a line reports a panic of Rust or Go, also one that was caught.

@@ -41,13 +41,14 @@ const ABSENT_PEER: [&str; 20] = [
     "broken pipe",
 ];
 /// Words for a bug or for bad data, which no peer explains.
-const DEFECT: [&str; 8] = [
+const DEFECT: [&str; 9] = [
     "runtime error",
     "assertion",
     "out of bounds",
     "out of range",
     "overflow",
     "unreachable code",
+    "panic: unreachable",
     "corrupt",
     "checksum",
 ];
@@ -64,6 +65,8 @@ struct Startup {
     port: Option<u16>,
     restarted: Option<Duration>,
     listening: Option<Duration>,
+    /// The time from a restart to its latest end with an error.
+    failed_life: Option<Duration>,
     /// The crash that its ends amount to if it never listens again.
     crash: Option<Incident>,
 }
@@ -86,6 +89,16 @@ impl Startups {
         if let Some(startup) = self.entry(service) {
             (startup.restarted, startup.listening) = (Some(now), None);
         }
+    }
+
+    pub(super) fn note_failure(&mut self, now: Duration, service: &str) {
+        if let Some(startup) = self.entry(service) {
+            startup.failed_life = startup.restarted.map(|at| now.saturating_sub(at));
+        }
+    }
+
+    pub(super) fn failed_life(&self, service: &str) -> Option<Duration> {
+        self.services.get(stem(service))?.failed_life
     }
 
     pub(super) fn awaits_port(&self) -> bool {
@@ -135,7 +148,7 @@ impl Startups {
     pub(super) fn reset(&mut self) -> Vec<Incident> {
         self.booted = None;
         let crashes = self.services.values_mut().filter_map(|startup| {
-            startup.restarted = None;
+            (startup.restarted, startup.failed_life) = (None, None);
             startup.crash.take().filter(|crash| crash.count > 1)
         });
         crashes.collect()

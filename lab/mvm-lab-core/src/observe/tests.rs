@@ -421,6 +421,8 @@ fn the_report_of_a_handler_makes_an_error_a_crash() {
             "# A fatal error has been detected by the Java Runtime Environment:",
             "Crash!",
         ),
+        ("caught SIGSEGV, dumping registers", "Crash!"),
+        ("registered a crash handler for SIGSEGV", "Exit"),
         ("got signal 15", "Exit"),
         ("worker got signal 9", "Exit"),
         ("fatal: child 7 was terminated by signal 6", "Exit"),
@@ -454,6 +456,7 @@ fn an_end_before_a_restarted_service_listens_is_an_exit_if_it_then_starts() {
         (REFUSED, Some(80), "eele", false),
         (REFUSED, Some(80), "l.....e", true),
         (REFUSED, None, "........e", false),
+        ("panic: unreachable", Some(80), "el", true),
         ("panic: torn log", Some(80), "el", true),
     ] {
         let mut detector = detector("");
@@ -474,6 +477,24 @@ fn an_end_before_a_restarted_service_listens_is_an_exit_if_it_then_starts() {
             fails,
             "{output} {course}"
         );
+    }
+}
+
+#[test]
+fn only_a_life_from_a_restart_to_an_unexplained_failure_is_measured() {
+    let (start, exit) = (ServiceStarting("db"), ServiceExited("db", Code(1)));
+    for (activities, seconds) in [
+        (&[exit][..], None),
+        (&[start, ConsoleLine(""), exit], Some(2)),
+        (&[start, exit, start, Killing("db"), exit], Some(1)),
+        (&[start, Stopping("db"), exit], None),
+    ] {
+        let mut detector = detector("");
+        for (activity, step) in activities.iter().zip(0..) {
+            detector.observe(Duration::from_secs(step), "a", *activity);
+        }
+        let life = detector.machine("a").startups.failed_life("db");
+        assert_eq!(life, seconds.map(Duration::from_secs), "{activities:?}");
     }
 }
 

@@ -44,6 +44,19 @@ impl Members {
         Members { healthy, ready }
     }
 
+    /// Waits for the health checks before a last command, which may stop services on purpose.
+    /// Those that fail count as missing, and get another chance after it.
+    #[boxed]
+    pub(super) async fn note_unhealthy(&self, recovery: &mut Recovery<'_>) {
+        let (run, excused, allowed) = (recovery.run, recovery.excused(), recovery.allowed);
+        let mut names = self.healthy.clone();
+        names.retain(|name| !excused.contains(name) && !recovery.machines.is_reserved(name));
+        let waits = Vec::from_iter(names.iter().map(|name| health::confirm(run, name, allowed)));
+        let results = recovery.supervised(join_all(waits)).await;
+        let unhealthy = results.into_iter().filter_map(|it| it.err()?.machine);
+        recovery.missing.extend(unhealthy);
+    }
+
     /// Waits for the members, and reports those that do not come back. If services
     /// `may_be_stopped` on purpose by now, only members that the recovery never saw up count.
     #[boxed]
@@ -54,7 +67,9 @@ impl Members {
         self.ready
             .retain(|name| !recovery.machines.is_reserved(name));
         if may_be_stopped {
-            for name in health::failing(run, &std::mem::take(&mut self.healthy)).await {
+            let was_back = |name: &mut String| !recovery.missing.contains(name);
+            let back = Vec::from_iter(self.healthy.extract_if(.., was_back));
+            for name in health::failing(run, &back).await {
                 run.remark(format!(
                     "{name} was healthy before the faults, but not at the end"
                 ));
@@ -125,7 +140,7 @@ impl Members {
         let (mut last_return, mut fewest) = (recovery.healed, None);
         let (mut measured, mut is_working) = (began, true);
         loop {
-            let mut down = recovery.supervisor.down().await;
+            let mut down = recovery.supervisor.down_or_unproven().await;
             down.retain(|service| !excused.contains(&service.machine));
             let mut skipped = [&excused[..], &unhealthy].concat();
             skipped.extend(down.iter().map(|service| service.machine.clone()));
@@ -227,9 +242,9 @@ impl Members {
 /// Returns the time after the limit in which a service shows whether it still ends at every start.
 fn time_for_starts(service: &DownService, allowed: Duration) -> Duration {
     if service.has_restart_policy {
-        allowed.max(TWO_RESTART_DELAYS)
+        allowed.max(TWO_RESTART_DELAYS + 2 * service.probation)
     } else if service.has_ended {
-        allowed.max(4 * SUPERVISE_INTERVAL)
+        allowed.max(4 * SUPERVISE_INTERVAL + 2 * service.probation)
     } else {
         Duration::ZERO
     }

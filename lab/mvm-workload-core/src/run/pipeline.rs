@@ -161,6 +161,9 @@ impl Pipeline<'_> {
             self.report(recovered.clone());
             so_far = so_far.and(recovered);
         }
+        if so_far.is_ok() && driver.may_stop_services() && !has_harm(run) {
+            members.note_unhealthy(&mut self.faults.recovery).await;
+        }
         if so_far.is_ok() || driver.always_finishes() {
             let finished = driver.finish(&self.faults.recovery, &so_far).await;
             self.report(finished);

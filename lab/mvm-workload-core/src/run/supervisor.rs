@@ -17,6 +17,8 @@ pub(super) const SUPERVISE_INTERVAL: Duration = Duration::from_secs(5);
 /// A service that has failed is up once it has lasted this long. A unit without a port needs the
 /// second time, which exceeds the delays of systemd that the lab awaits.
 const STEADY_UPTIME: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(14)];
+/// A service that has lasted longer than this did not fail because of its start.
+const FAILED_START_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Supervisor<'a> {
     machines: &'a FaultInjector<'a>,
@@ -51,6 +53,8 @@ pub(super) struct DownService {
     pub(super) has_restart_policy: bool,
     /// Whether it has ended by itself since the workload began.
     pub(super) has_ended: bool,
+    /// The further time for which it must stay up to outlast its last failed start.
+    pub(super) probation: Duration,
     /// The times at which it was seen to have ended, in the current recovery.
     pub(super) ends: Vec<Instant>,
 }
@@ -124,18 +128,28 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Returns the services that are down. Polling this supervises them too.
-    #[boxed]
     pub(super) async fn down(&self) -> Vec<DownService> {
+        self.look_at_all(Duration::ZERO).await
+    }
+
+    /// Like [`Self::down`], but a service must also outlast its last failed start. It may listen
+    /// first, and end while it replays its log.
+    pub(super) async fn down_or_unproven(&self) -> Vec<DownService> {
+        self.look_at_all(FAILED_START_MAX).await
+    }
+
+    #[boxed]
+    async fn look_at_all(&self, life_max: Duration) -> Vec<DownService> {
         self.restart_if_due().await;
         let looks = self
             .machines
             .supervised()
             .into_iter()
-            .map(|service| self.look(service));
+            .map(|service| self.look(service, life_max));
         join_all(looks).await.into_iter().flatten().collect()
     }
 
-    async fn look(&self, service: SupervisedService) -> Option<DownService> {
+    async fn look(&self, service: SupervisedService, life_max: Duration) -> Option<DownService> {
         let (machine, port) = (self.machines.run.machine(&service.machine), service.port);
         let key = (service.machine, service.name.clone().unwrap_or_default());
         let history = self.histories.lock().get(&key).cloned().unwrap_or_default();
@@ -154,10 +168,12 @@ impl<'a> Supervisor<'a> {
         let awaits_restart =
             has_restart_policy && matches!(machine.entrypoint_pid().await, Ok(None));
         let uptime = STEADY_UPTIME[usize::from(port.is_none() && key.1.ends_with(".service"))];
+        let life = self.machines.run.observer().failed_life(&key.0, &key.1);
+        let probation = life.filter(|it| *it <= life_max).unwrap_or_default() * 3 / 2;
         let is_steady = listens && history.failures == 0
             || history
                 .changed
-                .is_none_or(|at| self.attempt.lock()[0] >= at + uptime);
+                .is_none_or(|at| self.attempt.lock()[0] >= at + uptime + probation);
         (listens != port.is_some() || awaits_restart || !is_steady).then_some(DownService {
             machine: key.0,
             name: service.name,
@@ -166,6 +182,7 @@ impl<'a> Supervisor<'a> {
             awaits_restart,
             has_restart_policy,
             has_ended: history.changed.is_some(),
+            probation,
             ends: history.ends,
         })
     }

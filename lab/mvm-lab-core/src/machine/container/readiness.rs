@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::{
-    client::{AgentError, ExitStatus},
+    client::AgentError,
     container::{PID_FILE, Restart},
 };
 use mvm_clock::{Watched, sleep, timeout};
@@ -373,11 +373,9 @@ impl Machine {
                     )
                     .into());
             }
-            Some(how) if may && how == ExitStatus::Code(0).to_string() => return Ok(true),
-            Some(how) if how == ExitStatus::Code(0).to_string() => {
-                format!("{how}, but a server must stay in the foreground")
-            }
-            Some(how) => how,
+            Some(how) if !self.has_service_succeeded(Container::SERVICE).await => how,
+            Some(_) if may => return Ok(true),
+            Some(how) => format!("{how}, but a server must stay in the foreground"),
         };
         let error = MachineError::Command {
             machine: self.name().to_owned(),

@@ -40,11 +40,10 @@ impl Machine {
         if user.is_some() || !self.has_service(name) {
             return Ok(state(&id, "not-found", "inactive", "dead"));
         }
-        let success = ExitStatus::Code(0).to_string();
         let (active, sub) = match self.services.inspect(name, Service::ended).await {
             None => ("inactive", "dead"),
             Some(None) => ("active", "running"),
-            Some(Some(how)) if how == success => ("inactive", "dead"),
+            Some(Some(_)) if self.has_service_succeeded(name).await => ("inactive", "dead"),
             Some(Some(_)) => ("failed", "failed"),
         };
         Ok(state(&id, "loaded", active, sub))
