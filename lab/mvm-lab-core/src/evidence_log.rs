@@ -22,7 +22,10 @@ pub(crate) struct EvidenceLog {
 
 impl EvidenceLog {
     pub(crate) fn report(&mut self, evidence: Evidence, now_ms: u64) {
-        let is_repeated = |old: &Evidence| *old == evidence.clone().at(old.at_ms.unwrap_or(0));
+        let is_repeated = |old: &Evidence| {
+            let at_ms = old.at_ms.unwrap_or_default();
+            *old == stamped(evidence.clone().at(at_ms), at_ms)
+        };
         if !self.reported.iter().any(is_repeated) {
             self.reported.push(stamped(evidence, now_ms));
         }
@@ -118,6 +121,19 @@ mod tests {
         let caught = log.conclusion(Vec::new()).verdict();
         log.end_with(error, 9);
         [caught, log.conclusion(Vec::new()).verdict()]
+    }
+
+    #[test]
+    fn repeated_evidence_with_a_doubt_counts_once() {
+        let mut log = EvidenceLog::default();
+        for now_ms in [1, 2] {
+            let doubt = Evidence::new(Code::CatchingUp, "runs");
+            log.report(
+                Evidence::new(Code::MemberDown, "down").with_doubts([doubt]),
+                now_ms,
+            );
+        }
+        assert_eq!(log.reported.len(), 1);
     }
 
     #[test]

@@ -197,17 +197,30 @@ impl PropertyLog {
         .await;
     }
 
-    /// Returns the first violation, and the loss of messages that may have been one.
+    /// Returns the violations, and the loss of messages that may have been one.
     pub(crate) fn evidence(&self) -> Vec<Evidence> {
         let state = self.0.state.lock();
         if state.is_only_printed {
             return Vec::new();
         }
-        let violated = state.violated.iter().map(|property| {
+        let first = state.violated.as_ref();
+        let others = state.table.with_status(Status::Violated);
+        let others = others.filter(|it| first.is_some_and(|first| first.name != it.name));
+        // The first stays decisive, even if its consequences follow within a millisecond.
+        let later_ms = first
+            .and_then(Property::violation)
+            .map_or(0, |it| it.at_ms + 1);
+        let all = first
+            .map(|it| (it, 0))
+            .into_iter()
+            .chain(others.map(|it| (it, later_ms)));
+        let violated = all.map(|(property, earliest_ms)| {
             let evidence =
                 Evidence::new(Code::Property, property.to_string()).about(&property.name);
             match &property.first_false {
-                Some(example) => evidence.on(&example.machine).at(example.at_ms),
+                Some(example) => evidence
+                    .on(&example.machine)
+                    .at(example.at_ms.max(earliest_ms)),
                 None => evidence,
             }
         });
@@ -308,6 +321,20 @@ impl PropertyLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_violated_property_is_evidence_and_the_first_is_the_earliest() {
+        let log = PropertyLog::new(Instant::now(), drop);
+        for name in ["b", "a"] {
+            let message = serde_json::json!({ "antithesis_assert": {
+                "assert_type": "always", "hit": true, "condition": false, "message": name,
+            }});
+            log.receive("n1", message.to_string().as_bytes());
+        }
+        let mut all = log.evidence();
+        all.sort();
+        assert!(all.iter().flat_map(|it| &it.subject).eq(["b", "a"]));
+    }
 
     #[test]
     fn a_message_that_the_lab_cut_off_is_not_unreadable() {

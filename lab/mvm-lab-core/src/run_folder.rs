@@ -9,6 +9,7 @@ use std::{
 use mvm_text::quoted;
 use mvm_verdict::Verdict;
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 /// The file in a run folder that maps image names to digests.
 pub const DIGESTS: &str = "images.json";
@@ -149,9 +150,21 @@ impl RunFolder {
         self.path.join(format!("{machine}-{service}.log"))
     }
 
-    /// Writes `verdict.json`, and the command that repeats the run to `again.txt`.
+    /// Writes `verdict.json`, preserving the checker's keys, and the command that repeats the run
+    /// to `again.txt`. Only callers of the released API use it.
     pub fn conclude(&self, verdict: &VerdictFile<'_>) -> Result<(), RunFolderError> {
-        self.conclude_with(verdict, ())
+        const KEPT: [&str; 6] = [
+            "validity",
+            "reason",
+            "operations",
+            "explanation",
+            "findings",
+            "exits",
+        ];
+        let old = std::fs::read(self.path.join("verdict.json")).unwrap_or_default();
+        let mut kept: Map<String, Value> = serde_json::from_slice(&old).unwrap_or_default();
+        kept.retain(|key, _| KEPT.contains(&key.as_str()));
+        self.conclude_with(verdict, kept)
     }
 
     pub(crate) fn conclude_with(
@@ -248,8 +261,7 @@ mod tests {
             command: &[],
         };
         folder.conclude(&verdict).unwrap();
-        let written: serde_json::Value =
-            serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        let written: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
         assert_eq!(written["validity"], "invalid");
         assert_eq!(written["verdict"], "failed");
     }

@@ -45,6 +45,10 @@ for text, expected in [
     ("class TestA:" + METHOD + "TestA()", ["TestA.test_a"]),
     ("class A(unittest.TestCase):" + METHOD + "unittest.main(argv=['a'], exit=False)", ["A.test_a"]),
     ("class A(unittest.TestCase):" + METHOD + "A('test_a').debug()", []),
+    ("class TestA:\n @unittest.skip('')" + METHOD, ["TestA.test_a"]),
+    ("class TestA:\n @unittest.skip('')" + METHOD + TEST + "test_a()", []),
+    ("class TestA:\n @unittest.skipIf(False, '')" + METHOD + TEST + "test_a()", ["TestA.test_a"]),
+    ("@unittest.skip('')\nclass TestA:" + METHOD + TEST + "test_a()", []),
     ("B = unittest.TestCase\nclass Mixin:" + METHOD + "class A(Mixin, B): pass", ["Mixin.test_a"]),
     ("try: violate()\nexcept ServiceFailure: pass", []),
 ]:

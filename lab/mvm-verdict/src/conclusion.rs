@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     evidence::Evidence,
     row::{Effect, Trait},
+    table::Code,
     verdict::Verdict,
 };
 
@@ -70,11 +71,15 @@ impl Conclusion {
         self.0.first().filter(|finding| !finding.is_remark())
     }
 
-    /// Returns whether the lab spoiled the run before it showed any harm, even excused harm.
+    /// Returns whether the lab spoiled the run before it showed any harm, even excused harm. A
+    /// guest that ran out of memory or space may have a leak, and often causes an error of the lab.
     pub fn is_spoiled(&self) -> bool {
         let mut causes = self.0.iter().filter(|finding| !finding.is_remark());
         self.verdict() == Verdict::Unknown
-            && causes.clone().all(|cause| cause.evidence.doubts.is_empty())
+            && causes.clone().all(|Finding { evidence, .. }| {
+                evidence.doubts.is_empty()
+                    && !matches!(evidence.code, Code::OutOfMemory | Code::OutOfSpace)
+            })
             && causes.any(|cause| cause.evidence.code.has(Trait::Spoils))
     }
 }

@@ -118,15 +118,16 @@ fn conclude(mut findings: Vec<Finding>, policy: &Policy) -> Conclusion {
     drop_moot_gaps(&mut findings);
     findings.iter_mut().for_each(|finding| finding.allow = None);
     let mut findings = Conclusion::from(findings).findings().to_vec();
-    for same in findings.chunk_by_mut(|one, next| one.evidence.code == next.evidence.code) {
-        let code = same[0].evidence.code;
-        let open = same
-            .iter()
-            .filter(|it| !it.is_remark() && it.evidence.context != Context::Fatal);
-        let open = Vec::from_iter(open.map(|finding| &finding.evidence));
-        if code.is_configurable() && !open.is_empty() {
-            same[0].allow = Some(policy.way_to_allow(code, &open));
+    let mut open = BTreeMap::<_, Vec<&mut Finding>>::new();
+    for finding in &mut findings {
+        let Evidence { code, context, .. } = finding.evidence;
+        if code.is_configurable() && !finding.is_remark() && context != Context::Fatal {
+            open.entry(code).or_default().push(finding);
         }
+    }
+    for (code, mut same) in open {
+        let evidence = Vec::from_iter(same.iter().map(|finding| &finding.evidence));
+        same[0].allow = Some(policy.way_to_allow(code, &evidence));
     }
     findings.into()
 }

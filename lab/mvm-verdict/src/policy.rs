@@ -120,7 +120,7 @@ impl Policy {
         let is_needed =
             |denied: Option<&str>| names.clone().any(|name| name.map(stem) == denied.map(stem));
         if named_by(Level::Deny).any(is_needed) {
-            return format!("remove it from deny.{code}");
+            return format!("move it from deny.{code} to allow.{code}");
         }
         let names: Option<BTreeSet<&str>> = names
             .chain(named_by(Level::Allow).filter(Option::is_some))

@@ -25,6 +25,7 @@ class DefinedTests:
         self._functions: list[tuple[str | None, str]] = []
         self._classes: set[str] = set()
         self._inherited: set[tuple[str, str]] = set()
+        self._skipped: set[tuple[str, str]] = set()
         self.defined: set[int] = set()
 
     def compile(self, source: bytes, path: str) -> CodeType:
@@ -36,8 +37,12 @@ class DefinedTests:
         return compile(tree if self._functions else source, path, "exec", dont_inherit=True)
 
     def not_run(self) -> list[str]:
+        """Returns the tests that never started. Skipped ones count only if none did."""
         names = []
+        skipped = self._skipped if any(self.started[:]) else set()
         for number, (owner, name) in enumerate(self._functions):
+            if (owner, name) in skipped:
+                continue
             is_test = owner is None or owner in self._classes or (owner, name) in self._inherited
             if is_test and number in self.defined and not self.started[number]:
                 names.append(name if owner is None else f"{owner}.{name}")
@@ -50,6 +55,9 @@ class DefinedTests:
         if CLASS.match(new.__name__) or issubclass(new, unittest.TestCase):
             owners = {name: base for base in reversed(new.__mro__) for name in vars(base)}
             self._inherited.update((base.__name__, name) for name, base in owners.items())
+            for name, member in vars(new).items():
+                if FUNCTION.match(name) and any(getattr(it, "__unittest_skip__", False) for it in (new, member)):
+                    self._skipped.add((new.__name__, name))
 
     def _instrument(self, parent: ast.AST, owner: str | None, is_certain: bool) -> None:
         """Visits the statements in `parent`. If only an early exit can skip them, `is_certain`."""

@@ -108,7 +108,23 @@ fn an_episode_that_showed_harm_is_not_spoiled() {
     assert!(is_spoiled(&[lost.clone(), seen(Code::Exit, 1)]));
     assert!(!is_spoiled(&[lost.clone(), seen(Code::Crash, 1)]));
     assert!(!is_spoiled(&[lost, seen(Code::Crash, 9)]));
-    assert!(!is_spoiled(&[seen(Code::OutOfMemory, 5)]));
+    assert!(!is_spoiled(&[
+        seen(Code::OutOfMemory, 5),
+        seen(Code::LabError, 6)
+    ]));
+}
+
+#[test]
+fn one_line_allows_the_excused_and_the_unexcused_harm_of_a_code() {
+    let all = [
+        seen(Code::Crash, 1),
+        seen(Code::NoRecovery, 2),
+        seen(Code::MachineLost, 5),
+        seen(Code::Crash, 9).on("db2"),
+    ];
+    let conclusion = decide(&all, &policy(&[]), Scope::Whole);
+    let lines = Vec::from_iter(conclusion.findings().iter().flat_map(|it| &it.allow));
+    assert_eq!(lines, [r#"add to [verdict]: allow.crash = ["db1","db2"]"#]);
 }
 
 #[test]

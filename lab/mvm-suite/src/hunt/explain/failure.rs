@@ -39,11 +39,6 @@ impl FailureSignature {
             (Some(original), _) => {
                 Record::read(&branch.folder).is_ok_and(|record| record.fails_like(original))
             }
-            // Evidence may have only the first violated property.
-            (None, Some((Code::Property, Some(name)))) => {
-                let mut all = branch.properties.iter();
-                all.any(|one| one.name == *name && one.violation().is_some())
-            }
             (None, own) => failures(branch).any(|finding| Some(cause(finding)) == *own),
         }
     }
