@@ -20,6 +20,7 @@ use mvm_check_core::{
         mark_final_reads, rename_operations,
     },
 };
+use mvm_topology::Reads;
 use mvm_verdict::Evidence;
 
 use self::results::ResultValidator;
@@ -284,17 +285,22 @@ pub(crate) struct CheckResult {
 impl CheckResult {
     /// Counts absent writes as lost, once they have had their time to arrive. A level without real
     /// time lets reads be stale, but does not let a system forget what it has acknowledged.
-    /// `unread` is a member that may still have them.
-    pub(crate) fn require_durability(&mut self, unread: Option<&str>) {
+    /// `doubt` is a reason why they may still exist. Only with `Reads::Local` may a member stay
+    /// behind the others, as a replica that is delayed on purpose does.
+    pub(crate) fn require_durability(&mut self, reads: Reads, doubt: Option<String>) {
         let waited = "the level allows stale reads, so the final reads were repeated for the whole \
                       time of a recovery";
         let Durability {
             example,
+            example_of_member,
             disagreement,
             absent,
             ..
         } = &self.durability;
-        self.verdict = match (example.clone(), unread, disagreement) {
+        let of_member = example_of_member.clone().filter(|_| reads != Reads::Local);
+        let of_member =
+            of_member.map(|(text, events)| (format!("the members never agreed: {text}"), events));
+        self.verdict = match (example.clone().or(of_member), doubt, disagreement) {
             _ if self.verdict.validity == Validity::Invalid => return,
             (Some((reason, operations)), None, _) => {
                 self.lost = *absent;
@@ -305,8 +311,8 @@ impl CheckResult {
                     operations,
                 }
             }
-            (Some((example, _)), Some(member), _) => {
-                HistoryVerdict::unknown(format!("{example}; but no final read came from {member}"))
+            (Some((example, _)), Some(doubt), _) => {
+                HistoryVerdict::unknown(format!("{example}; but {doubt}"))
             }
             (None, _, Some(difference)) => HistoryVerdict::unknown(format!(
                 "the members never agreed: {difference}; if a replica is only slow or delayed, \

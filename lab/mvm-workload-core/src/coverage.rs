@@ -234,12 +234,6 @@ impl Coverage {
         kinds
     }
 
-    /// Returns whether a named operation ran. One that failed may still have had an effect.
-    pub(crate) fn has_tried_operation(&self) -> bool {
-        let mut tried = self.happened().chain(self.fault_errors.keys().copied());
-        tried.any(|kind| matches!(kind, NemesisKind::Operation(_)))
-    }
-
     fn happened(&self) -> impl Iterator<Item = NemesisKind> {
         let counts = self.faults.iter().filter(|count| !count.targets.is_empty());
         counts.map(|count| count.kind)

@@ -118,6 +118,9 @@ pub struct Generator {
     values: i64,
     /// The locks that clients hold.
     held: HashMap<usize, Value>,
+    /// The last transfer of each client, if its outcome is unknown. The client repeats it, since
+    /// unknown transfers between the same accounts can hide fewer losses than various ones.
+    unsettled: HashMap<usize, Invocation>,
     /// About how many elements are in the queue.
     pub(crate) queued: u32,
     unsupported: Vec<Function>,
@@ -135,6 +138,7 @@ impl Generator {
             names: 0,
             values: 0,
             held: HashMap::new(),
+            unsettled: HashMap::new(),
             queued: 0,
             unsupported: Vec::new(),
             streams: StreamState::default(),
@@ -245,7 +249,7 @@ impl Generator {
                     _ => Invocation::new(Function::Add, key, Value::Int(self.random.i64(1..=5))),
                 }
             }
-            DataModel::Bank => self.bank(),
+            DataModel::Bank => self.bank(client),
             DataModel::Queue | DataModel::FifoQueue => match self.random.u32(0..100) {
                 0..52 if self.queued < QUEUED_MAX => self.enqueue(),
                 _ => Invocation::new(Function::Dequeue, None, Value::Nil),
@@ -264,11 +268,6 @@ impl Generator {
 
     pub(crate) const fn is_queue(&self) -> bool {
         matches!(self.kind, DataModel::Queue | DataModel::FifoQueue)
-    }
-
-    /// Returns whether the queue is so long that [`Generator::next`] only dequeues.
-    pub(crate) const fn is_queue_long(&self) -> bool {
-        self.queued >= QUEUED_MAX
     }
 
     pub(crate) fn enqueue(&mut self) -> Invocation {
@@ -426,9 +425,15 @@ impl Generator {
         }
     }
 
-    fn bank(&mut self) -> Invocation {
+    fn bank(&mut self, client: usize) -> Invocation {
         if self.random.u32(0..3) == 0 {
             return Invocation::new(Function::Read, None, Value::Nil);
+        }
+        // Not always, since this very transfer may be the cause.
+        if let Some(transfer) = self.unsettled.remove(&client)
+            && self.random.u32(0..8) > 0
+        {
+            return transfer;
         }
         let from = self.random.usize(0..ACCOUNTS);
         let to = (from + self.random.usize(1..ACCOUNTS)) % ACCOUNTS;
@@ -460,6 +465,9 @@ impl Generator {
             self.held.insert(client, key);
         }
         match (invocation.function, end) {
+            (Function::Transfer, Kind::Info) => {
+                _ = self.unsettled.insert(client, invocation.clone())
+            }
             (Function::Enqueue, Kind::Ok | Kind::Info) => self.queued += 1,
             // It is empty, whatever became of the others.
             (Function::Dequeue, Kind::Ok) if *answer == Value::Nil => self.queued = 0,

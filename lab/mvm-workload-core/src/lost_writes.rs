@@ -144,8 +144,9 @@ const fn whole<'h>(operation: &'h Operation, value: &'h Value) -> Access<'h> {
 }
 
 fn parts<'h>(operation: &'h Operation, transaction: &'h Value, reads: bool) -> Vec<Access<'h>> {
+    let is_read = |function: &Value| matches!(function.as_text(), Some("r" | "read"));
     let access = |part: &'h Value| match items(part) {
-        [function, key, value] if (function.as_text() == Some("r")) == reads => Some(Access {
+        [function, key, value] if is_read(function) == reads => Some(Access {
             operation,
             key,
             value,
@@ -233,7 +234,7 @@ mod tests {
         let appends = json!([["append", "a", 1], ["append", "a", 2], ["append", "b", 3]]);
         check(
             DataModel::Append,
-            &[(Txn, Ok, appends), (Txn, Ok, json!([["r", "a", [1]]]))],
+            &[(Txn, Ok, appends), (Txn, Ok, json!([["read", "a", [1]]]))],
             1,
         );
         let strings = [

@@ -58,6 +58,7 @@ pub(super) fn qualify_pass(
     if checked.durability.absent > 0 && are_all_reads_empty(history.operations()) {
         checked.verdict = HistoryVerdict::unknown(format!("the run proves nothing: {EMPTY_READS}"));
         checked.durability.example = None;
+        checked.durability.example_of_member = None;
         return;
     }
     if checked.verdict.validity != Validity::Valid || !checked.durability.is_complete() {

@@ -9,6 +9,8 @@ use crate::generator::{ACCOUNTS, AMOUNT_MAX};
 
 /// The search gives up, and finds no loss, after this many steps.
 const STEPS_MAX: usize = 200_000;
+/// So many of the latest transfers of unknown outcome may plausibly take effect between two reads.
+const RECENT_UNKNOWN: usize = 10;
 
 /// The balance of each account, or its change.
 type Balances = [i64; ACCOUNTS];
@@ -77,6 +79,38 @@ impl Ledger {
         }
         reached.contains(&last)
     }
+}
+
+/// Returns whether the balances changed between two reads by more than the transfers of that time
+/// explain. That is a sign of a loss, but no proof: reads may be stale, and transfers late.
+pub(super) fn has_jump(operations: &[Operation]) -> bool {
+    let of = |function| {
+        operations
+            .iter()
+            .filter(move |one| one.function == function)
+    };
+    let mut transfers = of(Function::Transfer).peekable();
+    let (mut open, mut unknown) = (Vec::<&Operation>::new(), Vec::new());
+    let mut before: Option<(u32, Balances)> = None;
+    for read in of(Function::Read).filter(|one| one.outcome == Outcome::Ok) {
+        let follows = before.is_none_or(|(returned, _)| returned < read.called);
+        let Some(now) = balances(&read.answer).filter(|_| follows) else {
+            continue;
+        };
+        while let Some(transfer) = transfers.next_if(|one| one.called < read.returned) {
+            open.extend((transfer.outcome == Outcome::Ok).then_some(transfer));
+            unknown.extend((transfer.outcome == Outcome::Info).then_some(transfer));
+        }
+        let changes = open.iter().chain(&unknown);
+        let changes = Vec::from_iter(changes.filter_map(|one| change(&one.given)));
+        if before.is_some_and(|(_, old)| shortfall(old, &changes, now) > 0) {
+            return true;
+        }
+        open.retain(|one| one.returned > read.called);
+        unknown.drain(..unknown.len().saturating_sub(RECENT_UNKNOWN));
+        before = Some((read.returned, now));
+    }
+    false
 }
 
 /// Returns the most that any group of accounts has gained beyond what `changes` can bring it.

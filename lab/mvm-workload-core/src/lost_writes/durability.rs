@@ -19,10 +19,16 @@ pub(crate) struct Durability {
     pub(crate) absent: u64,
     /// Describes the first one, with the indexes of its events and those of its final read.
     pub(crate) example: Option<(String, Vec<u64>)>,
+    /// The same for a write that any member misses.
+    pub(crate) example_of_member: Option<(String, Vec<u64>)>,
     /// Describes the first key whose final reads differ.
     pub(crate) disagreement: Option<String>,
     /// Whether unknown outcomes would also explain a bank that has forgotten all transfers.
     pub(crate) is_blind: bool,
+    /// Whether the reads of such a bank also show a sign of a loss.
+    pub(crate) may_hide_loss: bool,
+    /// The number of writes that are missed, for each key by the member that misses most.
+    pub(crate) behind: usize,
 }
 
 impl Durability {
@@ -82,16 +88,14 @@ impl Durability {
         for write in &missed[0] {
             if names.iter().all(|names| names.contains(&name(write))) {
                 self.absent += 1;
-                self.example.get_or_insert_with(|| {
-                    let [first, last] = [write, read].map(events);
-                    let text = format!(
-                        "{} was written to key {} at index {}, and the final read at index {} \
-                         still lacks it",
-                        write.value, write.key, first[1], last[1]
-                    );
-                    (text, [first, last].concat())
-                });
+                self.example.get_or_insert_with(|| describe(write, read));
             }
+        }
+        self.behind += missed.iter().map(Vec::len).fold(0, usize::max);
+        if self.example_of_member.is_none() {
+            let mut members = missed.iter().zip(finals);
+            self.example_of_member =
+                members.find_map(|(writes, read)| Some(describe(writes.first()?, read)));
         }
     }
 
@@ -107,6 +111,8 @@ impl Durability {
             return;
         };
         (self.absent, self.is_blind) = (ledger.lost(last), ledger.is_blind());
+        self.may_hide_loss = self.is_blind && last != ledger.expected && bank::has_jump(operations);
+        self.behind = self.absent as usize;
         let text = format!(
             "the final read at index {} has the balances {last:?}, but the acknowledged transfers \
              give {:?}, and those of unknown outcome cannot explain the difference",
@@ -207,6 +213,15 @@ fn parts(value: &Value) -> Vec<Value> {
 
 fn is_same(one: &Value, other: &Value) -> bool {
     one == other || parts(one) == parts(other)
+}
+
+fn describe(write: &Access<'_>, read: &Access<'_>) -> (String, Vec<u64>) {
+    let [first, last] = [write, read].map(events);
+    let text = format!(
+        "{} was written to key {} at index {}, and the final read at index {} still lacks it",
+        write.value, write.key, first[1], last[1]
+    );
+    (text, [first, last].concat())
 }
 
 fn events(access: &Access<'_>) -> [u64; 2] {

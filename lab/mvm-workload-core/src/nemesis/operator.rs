@@ -251,6 +251,9 @@ impl<'a> Operator<'a> {
 
     async fn operate(&self, procedure: &Procedure, band: &RecordedOperation) {
         let (kind, mut beginnings) = (procedure.kind(), Vec::new());
+        if let Some(pool) = self.traffic.clients() {
+            pool.begin_operation(kind.name());
+        }
         for name in &procedure.fault.machines {
             beginnings.push(async move {
                 let mut steps = StepRunner::new(self, procedure, name);
@@ -276,6 +279,10 @@ impl<'a> Operator<'a> {
         if self.declared.is_outage(kind) || self.step(kind, StepName::End).is_some() {
             procedure.until_end().await;
             join_all(endings).await;
+        }
+        if let Some(pool) = self.traffic.clients() {
+            let overrun = (!failed.is_empty()).then(|| self.declared.timeout(kind));
+            pool.end_operation(kind.name(), overrun.unwrap_or_default());
         }
     }
 

@@ -299,6 +299,7 @@ impl<'s> ClientPool<'s> {
         convergence_timeout: Duration,
     ) -> bool {
         let (begun, mut pause, mut before) = (Instant::now(), ROUND, 0);
+        let mut is_catching_up = false;
         loop {
             let is_last = begun.elapsed() >= convergence_timeout;
             if !self.read_all(healed, allowed).await {
@@ -307,10 +308,15 @@ impl<'s> ClientPool<'s> {
             let Some(lack) = self.unconverged().await else {
                 return true;
             };
-            let is_stable = lack.absent >= before.max(1) && lack.disagreement.is_none();
-            before = lack.absent;
+            // The last two rounds may follow each other at once.
+            let is_late = begun.elapsed() >= convergence_timeout / 2;
+            is_catching_up |= is_late && lack.behind < before;
+            before = lack.behind;
             if is_last {
-                self.state().may_converge = !is_stable;
+                let mut state = self.state();
+                state.is_catching_up = is_catching_up;
+                state.may_converge =
+                    is_catching_up || lack.absent == 0 || lack.disagreement.is_some();
                 return true;
             }
             sleep(pause.min(convergence_timeout.saturating_sub(begun.elapsed()))).await;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use mvm_topology::ClientPlan;
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -14,6 +15,11 @@ use crate::{
     protocol::{self, Completion},
     spec::ClientSpec,
 };
+
+/// The operations of built-in clients that remove no events of a stream.
+const KEEPING_OPERATIONS: [&str; 2] = ["defragment", "transfer-leader"];
+/// A step may only start a removal, which then takes effect within this time.
+const REMOVAL_LAG: Duration = Duration::from_secs(5);
 
 impl ClientLauncher<'_> {
     /// Returns the workload with the client's declarations, if it needs any.
@@ -76,6 +82,26 @@ impl ClientPool<'_> {
             Completion::Ok => Ok(answer.value.as_str().unwrap_or_default().to_owned()),
             Completion::Fail | Completion::Info => Err(answer.why()),
         }
+    }
+
+    /// Notes that a named operation begins.
+    pub(crate) fn begin_operation(&self, name: &str) {
+        self.state().open_removals += usize::from(self.may_remove_events(name));
+    }
+
+    /// Notes that its steps are over. One that has failed may still run for `overrun`.
+    pub(crate) fn end_operation(&self, name: &str, overrun: Duration) {
+        if self.may_remove_events(name) {
+            let mut state = self.state();
+            let end = overrun.saturating_add(state.origin.elapsed() + REMOVAL_LAG);
+            state.open_removals -= 1;
+            state.removals_end = state.removals_end.max(end);
+        }
+    }
+
+    fn may_remove_events(&self, operation: &str) -> bool {
+        matches!(self.launcher.spec.client.client, ClientPlan::Program(_))
+            || !KEEPING_OPERATIONS.contains(&operation)
     }
 
     /// Suspends the clients of a machine that leaves the cluster, or lets them continue.

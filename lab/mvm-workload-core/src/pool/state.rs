@@ -77,8 +77,10 @@ pub(super) struct ClientSlot {
     /// The message of its last failure.
     last_error: String,
     pub(super) attempts: Attempts,
-    /// Whether its last operation was an enqueue that failed.
+    /// Whether its last operation was an enqueue that was not acknowledged.
     was_rejected: bool,
+    /// Since when its enqueues fail, or time out without a fault.
+    pub(super) rejected_since: Option<Instant>,
     /// Whether it did not respond to its last `open`.
     pub(super) is_silent: bool,
     /// Whether it waits, because its machine is not a full member.
@@ -133,7 +135,7 @@ pub(crate) struct PoolState {
     stalled: Option<(FinalRead, Instant)>,
     history: File,
     /// The origin of the history's times.
-    origin: Instant,
+    pub(super) origin: Instant,
     pub(crate) checker: HistoryChecker,
     pub(crate) coverage: Coverage,
     /// The last error of each operation.
@@ -150,6 +152,12 @@ pub(crate) struct PoolState {
     /// Whether the last final reads lacked writes, and differed between members or from the round
     /// before.
     pub(crate) may_converge: bool,
+    /// Whether missing writes still arrived in the second half of the wait for them.
+    pub(crate) is_catching_up: bool,
+    /// The number of running named operations that may remove events of a stream.
+    pub(super) open_removals: usize,
+    /// The time of the history up to which those that have ended may have removed events.
+    pub(super) removals_end: Duration,
     /// Whether an incident, such as the crash of a service, fails the run.
     pub(super) has_failed_process: bool,
     /// Whether a violation ends even a run that keeps going.
@@ -192,6 +200,7 @@ impl PoolState {
             is_silent: false,
             attempts: Attempts::default(),
             was_rejected: false,
+            rejected_since: None,
             is_suspended: false,
         };
         let generator = Generator::new(spec.client.kind, seed);
@@ -230,6 +239,9 @@ impl PoolState {
             backlog: Backlog::default(),
             reads_each_member,
             may_converge: false,
+            is_catching_up: false,
+            open_removals: 0,
+            removals_end: Duration::ZERO,
             has_failed_process: false,
             has_final_violation: false,
             leader: None,
@@ -273,10 +285,10 @@ impl PoolState {
         let can_dequeue = slot.supports(Function::Dequeue);
         if self.generator.is_queue() && (self.backlog.only_grows() || !can_dequeue) {
             let may_be_full = slot.was_rejected
-                && self.generator.is_queue_long()
+                && self.backlog.missing() > 0
                 && self.disturbed.is_empty()
                 && slot
-                    .served
+                    .rejected_since
                     .is_some_and(|at| at.elapsed() >= FULL_QUEUE_WAIT);
             if may_be_full && can_dequeue {
                 return Some(Invocation::new(Function::Dequeue, None, Value::Nil));
@@ -372,7 +384,12 @@ impl PoolState {
         self.open[usize::from(*is_final)] -= 1;
         let clients = self.slots.len() as u64;
         let slot = &mut self.slots[client];
-        slot.was_rejected = (invocation.function, kind) == (Function::Enqueue, Kind::Fail);
+        slot.was_rejected = invocation.function == Function::Enqueue && kind != Kind::Ok;
+        if has_changed {
+            slot.rejected_since = None;
+        } else if slot.was_rejected && (kind == Kind::Fail || self.disturbed.is_empty()) {
+            slot.rejected_since.get_or_insert_with(Instant::now);
+        }
         let ends_session = slot.is_in_session && !answer.is_served();
         slot.is_in_session = answer.is_served();
         if kind == Kind::Info || ends_session && self.checker.has_sessions() {
@@ -425,6 +442,15 @@ impl PoolState {
             Some("no change was acknowledged")
         } else {
             Some("no change was acknowledged, and a client does not support write")
+        }
+    }
+
+    /// Returns the time of the history before which a send's event may have been removed by a named
+    /// operation.
+    pub(crate) const fn removable_before(&self) -> Duration {
+        match self.open_removals {
+            0 => self.removals_end,
+            _ => Duration::MAX,
         }
     }
 

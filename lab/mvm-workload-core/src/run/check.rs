@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use mvm_check_core::checkers::{DataModel, Validity};
-use mvm_lab_core::{fault::NemesisKind, scenario::Run};
+use mvm_lab_core::scenario::Run;
 use mvm_text::counted;
 use mvm_topology::Reads;
 use mvm_verdict::{Code, Evidence, Level, Verdict};
@@ -76,18 +76,20 @@ async fn examine(
     record: &Record,
     ending: Ending,
 ) -> (CheckResult, Vec<Evidence>) {
-    let mut kinds = record.faults.iter().map(|fault| fault.action.kind());
-    let has_operation = kinds.any(|kind| matches!(kind, NemesisKind::Operation(_)))
-        || pool.state().coverage.has_tried_operation();
+    let removable_before = pool.state().removable_before();
     let mut gaps = GapSummary::default();
     if spec.client.kind == DataModel::Stream {
         let state = pool.state();
-        gaps = GapSummary::of(state.checker.events(), state.finals_from());
+        gaps = GapSummary::of(
+            state.checker.events(),
+            state.finals_from(),
+            removable_before,
+        );
     }
     let mut checked = check_history(pool, ending).await;
     checked
         .hints
-        .extend(gaps.hint(&checked.findings, has_operation));
+        .extend(gaps.hint(&checked.findings, !removable_before.is_zero()));
 
     let state = &mut *pool.state();
     let is_complete = ending == Ending::Complete && state.has_read_all();
@@ -97,7 +99,11 @@ async fn examine(
         checked.lost = checked.durability.absent;
     }
     if is_complete {
-        checked.require_durability(state.unread_member(&spec.machines).filter(|_| is_local));
+        let unread = state.unread_member(&spec.machines).filter(|_| is_local);
+        let unread = unread.map(|member| format!("no final read came from {member}"));
+        let late = "missing writes were still arriving, so raise recovery in [faults]";
+        let late = state.is_catching_up.then(|| late.to_owned());
+        checked.require_durability(spec.client.reads, unread.or(late));
     }
     if checked.verdict.validity == Validity::Invalid {
         state.doubt_violation();
@@ -108,7 +114,7 @@ async fn examine(
     } else if checked.verdict.validity == Validity::Invalid {
         evidence.push(violation(&mut checked, state.violation_at_ms));
     } else if is_complete {
-        evidence.extend(gaps.evidence(has_operation));
+        evidence.extend(gaps.evidence());
         // The run has ended early, so advice to run for longer would mislead.
         if !state.is_decided() {
             evidence.extend(shortcomings(spec, state, record, &checked));
@@ -198,6 +204,11 @@ fn shortcomings(
     if checked.durability.is_blind {
         let why = "so many transfers had unknown outcomes that they could hide the loss of others";
         evidence.push(Evidence::new(Code::PartialCoverage, why).about("transfer"));
+    }
+    if checked.durability.may_hide_loss {
+        let why = "the balances jumped between two reads, and the transfers of unknown outcome \
+                   are too many to tell whether others were lost";
+        evidence.push(Evidence::new(Code::HiddenLoss, why).about("transfer"));
     }
     evidence.extend_from_slice(&checked.remarks);
     evidence

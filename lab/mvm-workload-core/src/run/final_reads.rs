@@ -145,10 +145,15 @@ async fn repeat(pool: &ClientPool<'_>, recovered: &Recovered, allowed: Duration)
 }
 
 fn unexplained_gaps(state: &PoolState) -> usize {
-    if !state.has_delivered() || state.is_decided() || state.coverage.has_tried_operation() {
+    if !state.has_delivered() || state.is_decided() {
         return 0;
     }
-    GapSummary::of(state.checker.events(), state.finals_from()).hidden
+    GapSummary::of(
+        state.checker.events(),
+        state.finals_from(),
+        state.removable_before(),
+    )
+    .unexplained
 }
 
 /// Returns the evidence of a stream that never delivered its last value.

@@ -1,6 +1,9 @@
 //! Says what the gaps of a stream have excused, and when a client may have failed to report one.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
 
 use mvm_check_core::operations::{Event, Function, Kind};
 use mvm_verdict::{Code, Evidence};
@@ -17,22 +20,34 @@ pub(super) struct GapSummary {
     has_gap: bool,
     acknowledged: usize,
     /// The acknowledged events that no final poll delivered because of a gap.
-    pub(super) hidden: usize,
+    hidden: usize,
+    /// The part of them that no named operation can have removed.
+    pub(super) unexplained: usize,
     /// Those that no final poll delivered, without a gap.
     undelivered: usize,
 }
 
 impl GapSummary {
-    pub(super) fn of<'a>(events: impl Iterator<Item = &'a Event>, finals_from: u64) -> GapSummary {
+    /// Named operations may have removed the events that were sent before `removable_before`.
+    pub(super) fn of<'a>(
+        events: impl Iterator<Item = &'a Event>,
+        finals_from: u64,
+        removable_before: Duration,
+    ) -> GapSummary {
         let mut summary = GapSummary::default();
         let (mut sent, mut delivered, mut gaps) = (Vec::new(), HashSet::new(), HashMap::new());
-        for (event, place) in events
-            .zip(0_u64..)
-            .filter(|(event, _)| event.kind == Kind::Ok)
-        {
+        let mut late_callers = HashSet::new();
+        for (event, place) in events.zip(0_u64..) {
+            if event.kind == Kind::Invoke && Duration::from_nanos(event.time) >= removable_before {
+                late_callers.insert(event.process);
+            }
+            if event.kind != Kind::Ok {
+                continue;
+            }
             if event.function == Function::Append {
+                let is_late = late_callers.contains(&event.process);
                 // The final polls may end before the last of the final sends.
-                sent.extend((place < finals_from).then_some(event));
+                sent.extend((place < finals_from).then_some((event, is_late)));
                 continue;
             }
             for item in Item::all(&event.value) {
@@ -49,7 +64,7 @@ impl GapSummary {
             }
         }
         summary.acknowledged = sent.len();
-        for send in sent {
+        for (send, is_late) in sent {
             let (offset, value) = match send.value.as_list() {
                 Some([offset, value]) => (offset.as_int().unwrap_or(0), value.as_int()),
                 _ => (0, send.value.as_int()),
@@ -57,20 +72,26 @@ impl GapSummary {
             let is_covered = gaps.get(&send.key).is_some_and(|end| offset < *end);
             let is_missing = value.is_some_and(|value| !delivered.contains(&value));
             summary.hidden += usize::from(is_covered && is_missing);
+            summary.unexplained += usize::from(is_covered && is_missing && is_late);
             summary.undelivered += usize::from(!is_covered && is_missing);
         }
         summary
     }
 
     /// Returns the evidence of complete final polls in a history without an anomaly.
-    pub(super) fn evidence(&self, has_operation: bool) -> Vec<Evidence> {
+    pub(super) fn evidence(&self) -> Vec<Evidence> {
         let events = |count| format!("{count} of {} acknowledged events", self.acknowledged);
         let hid = format!("gaps hid {} from the final polls", events(self.hidden));
-        let mut evidence = match (self.hidden, has_operation) {
+        let mut evidence = match (self.hidden, self.unexplained) {
             (0, _) => Vec::new(),
-            (_, true) => vec![Evidence::new(Code::Note, hid).about("gaps")],
-            (_, false) => {
-                let why = format!("{hid}, and no named operation ran that could explain it");
+            (_, 0) => vec![Evidence::new(Code::Note, hid).about("gaps")],
+            (all, count) => {
+                let part = if count < all {
+                    format!("{count} of them")
+                } else {
+                    "it".to_owned()
+                };
+                let why = format!("{hid}, and no named operation ran that could explain {part}");
                 vec![Evidence::new(Code::StreamGap, why)]
             }
         };
@@ -117,12 +138,20 @@ mod tests {
             value: value_of(&value),
             ..event(0, 0, Kind::Ok)
         });
-        let summary = GapSummary::of(events.iter(), 3);
-        let [harm, note] =
-            [false, true].map(|has_operation| summary.evidence(has_operation).remove(0));
+        let events = [&[event(5, 0, Kind::Invoke)], &events[..]].concat();
+        let evidence = |finals_from, removable_ns| {
+            GapSummary::of(
+                events.iter(),
+                finals_from,
+                Duration::from_nanos(removable_ns),
+            )
+            .evidence()
+        };
+        // An operation explains nothing that was sent after it.
+        let [harm, note] = [4, 6].map(|removable_ns| evidence(4, removable_ns).remove(0));
         assert_eq!((harm.code, note.code), (Code::StreamGap, Code::Note));
         assert!(harm.message.contains("1 of 2"), "{harm}");
-        assert_eq!(GapSummary::of(events.iter(), 2).evidence(false), []);
+        assert_eq!(evidence(3, 0), []);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use mvm_check_core::checkers::DataModel;
 use mvm_lab_core::fault::NemesisKind::{Kill, Partition};
-use mvm_topology::WorkloadSection;
+use mvm_topology::{Reads, WorkloadSection};
 use mvm_verdict::Code;
 use proptest::prelude::*;
 
@@ -94,7 +94,7 @@ fn simulate(
         .checker
         .final_snapshot()
         .check(TIMEOUT, state.finals_from());
-    checked.require_durability(None);
+    checked.require_durability(Reads::Local, None);
     checked
 }
 
@@ -137,10 +137,10 @@ fn a_store_that_forgets_at_each_restart_fails_in_every_kind_and_level() {
 }
 
 #[test]
-fn members_that_never_agree_neither_pass_nor_lose_anything() {
+fn a_member_that_stays_behind_fails_unless_reads_are_local_or_it_catches_up() {
     for kind in [DataModel::Append, DataModel::RwRegister, DataModel::Bank] {
         let mut copies = [Store::default(), Store::default()];
-        let checked = simulate(
+        let mut checked = simulate(
             &mut members(kind, "serializable", 1),
             kind,
             |step, client, call| copies[usize::from(step >= 300 && client == 2)].apply(kind, call),
@@ -151,6 +151,51 @@ fn members_that_never_agree_neither_pass_nor_lose_anything() {
                 .reason
                 .starts_with("the members never agreed"),
             "{kind}"
+        );
+        assert_eq!(checked.verdict.validity, Validity::Unknown);
+        checked.require_durability(Reads::Primary, Some("it catches up".to_owned()));
+        assert_eq!(checked.verdict.validity, Validity::Unknown);
+        checked.require_durability(Reads::Primary, None);
+        let has_failed = checked.verdict.validity == Validity::Invalid;
+        assert_eq!((has_failed, checked.lost), (kind != DataModel::Bank, 0));
+    }
+}
+
+#[test]
+fn unknown_transfers_raise_a_doubt_only_about_a_bank_that_forgets() {
+    for forgets in [false, true] {
+        let (kind, mut store) = (DataModel::Bank, Store::default());
+        let mut state = members(kind, "serializable", 1);
+        let checked = simulate(&mut state, kind, |step, _, call| {
+            store.0.retain(|_, _| !(forgets && step == 80));
+            match step {
+                80.. if call["f"] == "transfer" && step % 4 == 0 => Answer::no(),
+                80.. if call["f"] == "transfer" => Answer::info("timeout"),
+                _ => store.apply(kind, call),
+            }
+        });
+        assert_eq!(
+            checked.lost > 0 || checked.durability.may_hide_loss,
+            forgets
+        );
+    }
+}
+
+#[test]
+fn a_client_that_only_enqueues_makes_room_in_a_full_queue() {
+    for refusal in [Answer::no(), Answer::fail("full"), Answer::info("blocked")] {
+        let mut state = working("queue");
+        state.backlog.dequeues = Dequeues::Final;
+        for answer in [&Answer::ok(Json::Null), &refusal, &refusal] {
+            let open = state.invoke(0).unwrap();
+            assert_eq!(open.invocation.function, Function::Enqueue);
+            state.complete(0, &open, answer);
+        }
+        let since = state.slots[0].rejected_since.as_mut().unwrap();
+        *since = *since - Duration::from_secs(3);
+        assert_eq!(
+            state.invoke(0).unwrap().invocation.function,
+            Function::Dequeue
         );
     }
 }
