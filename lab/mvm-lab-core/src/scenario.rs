@@ -218,7 +218,14 @@ impl Run {
     /// unknown verdict and a violated property count in any case.
     pub fn raise(&self) -> Outcome {
         let observed = self.observed();
-        self.recorder.evidence.lock().raise(observed)
+        let mut log = self.recorder.evidence.lock();
+        // Released tests read the checker's keys at once. The run's end replaces the file.
+        if !log.attachments.is_empty()
+            && let Err(error) = self.folder.write_json("verdict.json", &log.attachments)
+        {
+            tracing::warn!("{error}");
+        }
+        log.raise(observed)
     }
 
     /// Returns the evidence that the lab observes for every run.

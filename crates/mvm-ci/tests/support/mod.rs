@@ -34,7 +34,7 @@ pub(crate) fn check(name: &str, start: StartBy) {
         let shown = writeln!(
             std::io::stdout(),
             "SECOND TRY of scenario {name}: the first one ended unknown: {}; see {}",
-            report.message.as_deref().unwrap_or_default(),
+            report.conclusion.message().as_deref().unwrap_or_default(),
             report.folder.display()
         );
         shown.unwrap();
@@ -44,7 +44,7 @@ pub(crate) fn check(name: &str, start: StartBy) {
         report.verdict(),
         Verdict::Passed,
         "{:?}; see {}",
-        report.message,
+        report.conclusion.message(),
         report.folder.display()
     );
 }

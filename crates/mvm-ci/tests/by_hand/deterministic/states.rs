@@ -31,7 +31,12 @@ async fn run(test: &Test, states: Option<&SavedStates>, at_ms: u64, seed: Option
         ..Plan::default()
     };
     let report = simulation::run(scenario, options, plan).await.unwrap();
-    assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.message);
+    assert_eq!(
+        report.verdict(),
+        Verdict::Passed,
+        "{:?}",
+        report.conclusion.message()
+    );
     serde_json::from_slice(&fs::read(report.folder.join(simulation::RECORD)).unwrap()).unwrap()
 }
 
