@@ -44,7 +44,7 @@ pub(crate) enum Trait {
     RemarkInScripts,
     /// The harm is that something was not available, rather than wrong.
     Unavailability,
-    /// A hunt is judged for it as a whole.
+    /// A hunt is checked for it as a whole.
     OfHunt,
     /// The lab caused it, so another attempt may succeed.
     Spoils,

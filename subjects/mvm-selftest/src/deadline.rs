@@ -102,7 +102,11 @@ mod tests {
         let topology = Topology::new(vec![MachineConfig::new("node1")]);
         test_cluster(topology, async |run| {
             let stalled = async {
-                std::thread::sleep(Duration::from_secs(1));
+                let stall = "kill -STOP $PPID; sleep 1; kill -CONT $PPID";
+                std::process::Command::new("sh")
+                    .args(["-c", stall])
+                    .status()
+                    .unwrap();
                 Err::<(), _>(Failure::broken("late"))
             };
             let failure = in_time(&run.lab, stalled).await.unwrap_err();

@@ -104,14 +104,16 @@ impl LoadHistory {
     }
 
     /// Takes samples until the future is dropped. A deterministic run has only those of its marks.
-    pub(crate) async fn watch(self) {
+    pub(crate) fn watch(self) -> impl Future<Output = ()> {
         self.0.lock().ticked = Some(Instant::now());
-        loop {
-            mvm_clock::sleep(TICK).await;
-            let mut sampler = self.0.lock();
-            sampler.tick();
-            if sampler.totals.at.elapsed() >= SAMPLE_INTERVAL {
-                sampler.sample();
+        async move {
+            loop {
+                mvm_clock::sleep(TICK).await;
+                let mut sampler = self.0.lock();
+                sampler.tick();
+                if sampler.totals.at.elapsed() >= SAMPLE_INTERVAL {
+                    sampler.sample();
+                }
             }
         }
     }

@@ -159,6 +159,8 @@ fn the_tables_of_the_page_have_the_keys_of_the_schema() {
     let (mut known, listed) = (schema_keys(&schema, &schema, ""), page_keys());
     // The inner keys of an upgrade are described once, for the machine.
     known.retain(|key| listed.contains(key) || !listed.contains(&key.replace(".upgrades.", ".")));
+    // docs/verdicts.md lists the codes.
+    known.retain(|key| !key.starts_with("verdict.allow.") && !key.starts_with("verdict.deny."));
     let missing: Vec<&String> = known.difference(&listed).collect();
     let unknown: Vec<&String> = listed.difference(&known).collect();
     assert!(

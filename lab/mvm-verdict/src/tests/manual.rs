@@ -10,7 +10,7 @@ fn words(rule: Trait) -> &'static str {
         Trait::Fixed => "no rule changes it",
         Trait::RemarkInScripts => "a remark in scripts",
         Trait::Unavailability => "is unavailability",
-        Trait::OfHunt => "judged for a whole hunt",
+        Trait::OfHunt => "checked for a whole hunt",
         Trait::Spoils => "the episode is repeated",
         Trait::ExcusesTimeouts => "excuses a timeout",
         Trait::ExcusesUnavailability => "excuses unavailability",

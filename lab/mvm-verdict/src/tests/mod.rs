@@ -1,3 +1,5 @@
+//! The rules of the policy, by example.
+
 mod manual;
 mod properties;
 
@@ -80,7 +82,7 @@ fn the_narrowest_rule_applies() {
 }
 
 #[test]
-fn a_hunt_is_judged_as_a_whole_but_a_doubt_stays_in_its_episode() {
+fn a_hunt_is_checked_as_a_whole_but_a_doubt_stays_in_its_episode() {
     let hunt = |episodes: &[&[Code]], scope| {
         let episodes = Vec::from_iter(episodes.iter().map(|codes| {
             let evidence = Vec::from_iter(codes.iter().map(|code| seen(*code, 1)));

@@ -114,9 +114,11 @@ impl Durability {
         self.may_hide_loss = self.is_blind && last != ledger.expected && bank::has_jump(operations);
         self.behind = self.absent as usize;
         let text = format!(
-            "the final read at index {} has the balances {last:?}, but the acknowledged transfers \
-             give {:?}, and those of unknown outcome cannot explain the difference",
-            read.operation.returned, ledger.expected
+            "the final read at index {} has the balances [{}], but the acknowledged transfers \
+             give [{}], and those of unknown outcome cannot explain the difference",
+            read.operation.returned,
+            mvm_text::listed(last),
+            mvm_text::listed(&ledger.expected)
         );
         self.example = (self.absent > 0).then(|| (text, events(read).into()));
     }
