@@ -168,19 +168,20 @@ fn a_writable_replica_gets_changes_only_after_its_promotion() {
     // The server would let root write all the same.
     client.expect_error(&on("k1", "write", 8), "the server is no longer a primary");
     // As for a backup.
-    sql(replica, "stop slave");
+    sql(replica, "set global read_only = 0; stop slave");
     client.expect_error(
         &read,
         "could not connect: found no primary (n1: unclear-role",
     );
-    sql(replica, "set global read_only = 0");
+    sql(replica, "reset slave all");
     client.until(&call("leader", ()), "n1");
     client.succeed(&on("k1", "write", 9));
     client.expect(&read, &ok(9));
     assert_eq!(client.node, "n1");
-    sql(replica, "start slave");
+    let source = format!("master_host='127.0.0.1', master_port={}", primary.port);
+    sql(replica, &format!("change master to {source}"));
     client.expect_error(&read, "the server is no longer a primary");
-    sql(replica, "stop slave; reset slave all");
+    sql(replica, "reset slave all");
     client.until(&read, 9);
 }
 

@@ -20,13 +20,6 @@ const SOURCES: &[&str] = &["show replica status", "show slave status"];
 const REPLICAS: &[&str] = &["show replicas", "show slave hosts"];
 /// Only the first includes sources that have a name.
 const MARIADB_SOURCES: &[&str] = &["show all slaves status", "show slave status"];
-/// In MariaDB and in MySQL, these have a row if a statement has set `read_only` since the start.
-const READ_ONLY_WAS_SET: &[&str] = &[
-    "select 1 from information_schema.system_variables \
-     where variable_name = 'READ_ONLY' and global_value_origin = 'SQL'",
-    "select 1 from performance_schema.variables_info \
-     where variable_name = 'read_only' and variable_source = 'DYNAMIC'",
-];
 const MODES: &str = "show global variables where variable_name in \
     ('version', 'wsrep_on', 'wsrep_provider', 'group_replication_single_primary_mode')";
 
@@ -149,7 +142,9 @@ impl Connection {
         if sources.is_empty() {
             return Ok(view(Some(Leader::Itself), 1));
         }
-        let is_primary = self.is_mutual(&sources).await? || self.is_promoted(&sources).await?;
+        // Replicas are writable by default, and a backup also stops replication.
+        self.is_detached = sources.iter().all(|it| it.is_stopped && !it.is_broken);
+        let is_primary = self.is_mutual(&sources).await? || self.is_detached && self.is_alone;
         Ok(view(is_primary.then_some(Leader::Itself), 0))
     }
 
@@ -176,24 +171,6 @@ impl Connection {
         Ok(self.peer.is_some())
     }
 
-    /// Replicas are writable by default, and a backup also stops replication. So a promotion that
-    /// keeps the source shows only in that the server was made writable on purpose.
-    async fn is_promoted(&mut self, sources: &[Source]) -> Result<bool, ClientError> {
-        if sources
-            .iter()
-            .any(|source| !source.is_stopped || source.is_broken)
-        {
-            return Ok(false);
-        }
-        self.is_detached = true;
-        Ok(self.is_alone
-            || !show(&mut self.wire, READ_ONLY_WAS_SET)
-                .await?
-                .result
-                .rows
-                .is_empty())
-    }
-
     async fn is_read_only(&mut self) -> Result<bool, ClientError> {
         let setting = self.wire.query("select @@global.read_only").await?;
         Ok(!matches!(setting.result.first(), Some("0" | "OFF")))
@@ -211,8 +188,8 @@ impl Connection {
 /// Runs the first of these statements that the server has and allows. Without one, the result is
 /// empty.
 async fn show(wire: &mut Wire, spellings: &[&str]) -> Result<Table, WireError> {
-    // Bad syntax, a proxy's general error, a missing table, privilege or feature.
-    const UNAVAILABLE: [u16; 7] = [1064, 1105, 1109, 1146, 1142, 1227, 1235];
+    // Bad syntax, a proxy's general error, a missing privilege or feature.
+    const UNAVAILABLE: [u16; 4] = [1064, 1105, 1227, 1235];
     for statement in spellings {
         match wire.query(statement).await {
             Err(WireError::Server { code, .. }) if UNAVAILABLE.contains(&code) => {}

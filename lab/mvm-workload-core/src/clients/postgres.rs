@@ -30,6 +30,9 @@ const SUBSCRIBED: &str = "select 1 from pg_subscription_rel join pg_class c on c
     and pg_table_is_visible(c.oid)";
 /// Has a row if a subscriber is set up for replication in both directions, as of version 16.
 const MUTUAL: &str = "select 1 from pg_subscription, pg_publication where suborigin = 'none'";
+/// Has a row if all subscriptions of this database are disabled.
+const DISABLED: &str = "select 1 from pg_subscription join pg_database d on d.oid = subdbid \
+    where datname = current_database() having not bool_or(subenabled)";
 const CAN_PUBLISH: &str = "select 1 where current_setting('wal_level') = 'logical'";
 
 pub(super) type Postgres = SqlClient<Connection>;
@@ -81,6 +84,8 @@ pub(super) struct Connection {
     client: tokio_postgres::Client,
     /// Whether the workload has no other server.
     is_alone: bool,
+    /// Whether it was a subscriber with only disabled subscriptions, at the last check.
+    is_detached: bool,
     /// Only a publisher can become a replica without a restart.
     can_publish: Option<bool>,
     /// The server's last warning.
@@ -117,6 +122,7 @@ impl LeaderProbe for Connection {
         Ok(Connection {
             client,
             is_alone: config.nodes.len() == 1,
+            is_detached: false,
             can_publish: None,
             warning,
             _driver: JoinSet::from_iter([driver]),
@@ -124,8 +130,10 @@ impl LeaderProbe for Connection {
     }
 
     async fn view(&mut self) -> Result<ClusterView, ClientError> {
-        let is_primary = self.query("select pg_is_in_recovery()").await?.first() == Some("f")
-            && !self.is_subscriber().await?;
+        let is_writable = self.query("select pg_is_in_recovery()").await?.first() == Some("f");
+        let is_subscriber = is_writable && self.is_subscriber().await?;
+        self.is_detached = is_subscriber && self.has_row(DISABLED).await?;
+        let is_primary = is_writable && !is_subscriber;
         let timeline = if is_primary {
             // Other systems that speak this protocol have no timelines.
             self.query(TIMELINE).await.unwrap_or_default()
@@ -140,6 +148,10 @@ impl LeaderProbe for Connection {
             leader: is_primary.then_some(Leader::Itself),
             term: term.unwrap_or(0),
         })
+    }
+
+    fn may_be_promoted(&self) -> bool {
+        self.is_detached
     }
 }
 

@@ -127,7 +127,8 @@ impl Unavailability<'_> {
         let (machines, unserved) = (self.machines, state.unserved(self.healed, &[]));
         if unserved.values().any(|why| why.contains(UNCLEAR_ROLE)) {
             let text = "clients do not use a writable replica whose replication is only stopped; \
-                        if it was promoted, have the failover run RESET REPLICA ALL";
+                        if it was promoted, have the failover run RESET REPLICA ALL (MySQL) or \
+                        DROP SUBSCRIPTION (PostgreSQL)";
             return Some(Evidence::new(Code::NeedsMember, text));
         }
         let damaged = machines.damaged();

@@ -152,6 +152,30 @@ fn only_what_was_rolled_back_was_surely_not_done() {
 }
 
 #[tokio::test]
+async fn only_disabled_subscriptions_make_the_role_unclear() {
+    for is_disabled in [false, true] {
+        let subscriber = Mock::postgres(move |query| match query {
+            "select pg_is_in_recovery()" => row("f"),
+            SUBSCRIBED => row("1"),
+            DISABLED if is_disabled => row("1"),
+            _ => success(&[]),
+        })
+        .await;
+        let other = Mock::postgres(|_| Reply::Close).await;
+        let mut client = Postgres::new(ClientConfig::at(
+            DataModel::Register,
+            &[&subscriber.address, &other.address],
+        ));
+        let error = run(&mut client, "write", json!(7)).await.error.unwrap();
+        assert_eq!(
+            error.contains(crate::protocol::UNCLEAR_ROLE),
+            is_disabled,
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn an_acknowledgement_outlasts_a_demotion() {
     let mut has_written = false;
     let old = Mock::postgres(move |query| {
