@@ -8,7 +8,7 @@ use mvm_lab_core::{
     scenario::{Failure, Outcome},
 };
 
-use super::{cluster_nodes::AGREE_TIMEOUT, deadline::timed_closely, recorder::ClusterRecorder};
+use super::{cluster_nodes::AGREE_TIMEOUT, recorder::ClusterRecorder};
 
 /// The size of a jump, in seconds.
 const HOUR: i64 = 3_600;
@@ -28,22 +28,19 @@ pub(super) async fn jumps(recorder: &ClusterRecorder<'_>) -> Outcome {
         .await?;
     let leader = before.leader.clone().unwrap_or_default();
     let others = cluster.others(&leader);
-    let jumping = async {
-        for (name, hours) in [
-            (leader.as_str(), 1),
-            (&leader, -1),
-            (others[0], 1),
-            (others[1], -1),
-        ] {
-            set(recorder, name, hours).await?;
-            tokio::time::sleep(JUMP_INTERVAL).await;
-        }
-        cluster
-            .wait_for_leader(&cluster.names(), AGREE_TIMEOUT)
-            .await
-    };
-    let (after, timing) = timed_closely(cluster.lab, jumping).await;
-    before.check_same_leader(&after?, "clock jumps", &timing)
+    for (name, hours) in [
+        (leader.as_str(), 1),
+        (&leader, -1),
+        (others[0], 1),
+        (others[1], -1),
+    ] {
+        set(recorder, name, hours).await?;
+        tokio::time::sleep(JUMP_INTERVAL).await;
+    }
+    let after = cluster
+        .wait_for_leader(&cluster.names(), AGREE_TIMEOUT)
+        .await?;
+    before.check_same_leader(&after, "clock jumps")
 }
 
 /// Sets a guest's wall clock to the host's time plus `hours`.

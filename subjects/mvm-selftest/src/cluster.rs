@@ -15,7 +15,7 @@ use mvm_text::{duration::show, quoted};
 use super::{
     api::{self, SubmitOutcome},
     cluster_nodes::{AGREE_TIMEOUT, Cluster, FORM_TIMEOUT, three_nodes},
-    deadline::{in_time, timed, timed_closely},
+    deadline::{in_time, timed},
     services::SERVICE,
 };
 
@@ -137,21 +137,16 @@ pub(super) async fn heal(cluster: &Cluster<'_>) -> Outcome {
 /// Checks that a cluster restored from a checkpoint accepts a write without an election.
 async fn first_write(run: &Run, cluster: &Cluster<'_>) -> Outcome {
     let started = Instant::now();
-    let writing = async {
-        let before = cluster.view_in_time("node1").await?;
-        // While QEMU refills its translation cache, the leader may briefly lack a quorum.
-        cluster
-            .submit_until_accepted("node1", "https://example.org/first-write", AGREE_TIMEOUT)
-            .await?;
-        let took = started.elapsed();
-        let after = cluster
-            .wait_for_leader(&cluster.names(), AGREE_TIMEOUT)
-            .await?;
-        Outcome::Ok((before, took, after))
-    };
-    let (written, timing) = timed_closely(cluster.lab, writing).await;
-    let (before, took, after) = written?;
-    before.check_same_leader(&after, "the first write", &timing)?;
+    let before = cluster.view_in_time("node1").await?;
+    // While QEMU refills its translation cache, the leader may briefly lack a quorum and refuse.
+    cluster
+        .submit_until_accepted("node1", "https://example.org/first-write", AGREE_TIMEOUT)
+        .await?;
+    let took = started.elapsed();
+    let after = cluster
+        .wait_for_leader(&cluster.names(), AGREE_TIMEOUT)
+        .await?;
+    before.check_same_leader(&after, "the first write")?;
     run.note(format!(
         "the first write was acknowledged {:.2} s after it was sent, in term {}",
         took.as_secs_f64(),

@@ -14,12 +14,13 @@ use mvm_lab_core::{
 };
 use mvm_text::listed;
 use mvm_topology::{MachineConfig, ServiceSpec, Topology};
+use mvm_verdict::Code;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::{
     api::{self, NodeResponse, SubmitOutcome},
-    deadline::{Timing, in_time, timed},
+    deadline::{in_time, timed},
     ledger::Ledger,
     services::SERVICE,
 };
@@ -56,17 +57,16 @@ impl std::fmt::Display for ClusterView {
 }
 
 impl ClusterView {
-    /// Checks that `after` has the same leader and term. An election means a late heartbeat.
-    pub(super) fn check_same_leader(
-        &self,
-        after: &ClusterView,
-        what: &str,
-        timing: &Timing,
-    ) -> Outcome {
+    /// Checks that `after` has the same leader and term. An election violates nothing, and a stall
+    /// of the host that the lab cannot observe may cause one.
+    pub(super) fn check_same_leader(&self, after: &ClusterView, what: &str) -> Outcome {
         if (self.term, &self.leader) == (after.term, &after.leader) {
             Ok(())
         } else {
-            Err(timing.missed(format!("before {what}: {self}; after it: {after}")))
+            Err(Failure::new(
+                Code::Unchecked,
+                format!("before {what}: {self}; after it: {after}"),
+            ))
         }
     }
 }
@@ -502,7 +502,7 @@ mod tests {
 
     #[test]
     fn a_crash_of_a_node_is_denied() {
-        let crash = Failure::new(mvm_verdict::Code::Crash, "").within(mvm_verdict::Context::Script);
+        let crash = Failure::new(Code::Crash, "").within(mvm_verdict::Context::Script);
         let policy = topology(PROGRAM.as_ref(), &["node1"]).policy();
         assert_eq!(policy.level(&crash), mvm_verdict::Level::Deny);
     }

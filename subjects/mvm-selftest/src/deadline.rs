@@ -1,16 +1,12 @@
 //! The evidence for a missed deadline: a timeout, with the load that was observed during it.
 
-use std::{future::pending, time::Duration};
+use std::time::Duration;
 
 use mvm_lab_core::{
     lab::Lab,
     scenario::{Failure, Outcome},
 };
 use mvm_verdict::{Code, Evidence};
-
-/// A quarter of the nodes' minimum election timeout. A stall that causes an election then covers a
-/// whole window, wherever it begins.
-const LOAD_WINDOW: Duration = Duration::from_millis(250);
 
 /// The duration of some work, and the load during it.
 pub(super) struct Timing {
@@ -39,36 +35,6 @@ pub(super) fn timed<T>(
         let began = lab.load().mark();
         let result = work.await;
         let doubts = Vec::from_iter(lab.load().since(began, |_| true).starvation());
-        let waited = began.elapsed();
-        (result, Timing { waited, doubts })
-    }
-}
-
-/// Like [`timed`], for deadlines that one short stall can break, such as that of a heartbeat.
-pub(super) fn timed_closely<T>(
-    lab: &Lab,
-    work: impl Future<Output = T>,
-) -> impl Future<Output = (T, Timing)> {
-    let work = Box::pin(work);
-    async move {
-        let began = lab.load().mark();
-        let (mut window, mut doubts) = (began, Vec::new());
-        let watch = async {
-            while doubts.is_empty() {
-                tokio::time::sleep(LOAD_WINDOW).await;
-                doubts = lab.load().since(window, |_| true).doubts();
-                window = lab.load().mark();
-            }
-            pending().await
-        };
-        let result = tokio::select! {
-            biased;
-            result = work => result,
-            never = watch => never,
-        };
-        if doubts.is_empty() {
-            doubts = lab.load().since(window, |_| true).doubts();
-        }
         let waited = began.elapsed();
         (result, Timing { waited, doubts })
     }

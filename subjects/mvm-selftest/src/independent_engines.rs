@@ -58,7 +58,7 @@ async fn steps(run: &Run) -> Outcome {
         .step(
             "each node has an engine on port 27288, and runs a workflow",
             async {
-                workflows::deploy(cluster.lab, cluster.machine("node1")).await?;
+                workflows::deploy(cluster.machine("node1")).await?;
                 let mut listeners = Vec::new();
                 for name in cluster.names() {
                     // Start them one at a time, since any engine may claim a pending workflow.

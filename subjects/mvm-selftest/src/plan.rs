@@ -145,7 +145,7 @@ async fn run_workflows(cluster: &Cluster<'_>, names: &[&str]) -> Outcome {
     // One deployment would do, but this way the nodes compile the module at the same time.
     let deployments = names
         .iter()
-        .map(|name| workflows::deploy(cluster.lab, cluster.machine(name)));
+        .map(|name| workflows::deploy(cluster.machine(name)));
     in_time(cluster.lab, try_join_all(deployments)).await?;
     independent_engines::each_runs_a_workflow(cluster, names).await
 }

@@ -14,7 +14,7 @@ use mvm_text::quoted;
 
 use super::{
     cluster_nodes::{AGREE_TIMEOUT, Cluster, three_nodes},
-    deadline::{in_time, timed_closely},
+    deadline::in_time,
 };
 
 /// The second restore shows that the first did not modify the checkpoint.
@@ -86,14 +86,11 @@ async fn steps(run: &Run) -> Outcome {
     for number in 1..=RESTORES {
         let step = format!("restore {number} of {RESTORES}: nothing missing, nothing duplicated");
         run.step(&step, async {
-            let restoring = async {
-                run.lab.restore(CHECKPOINT, WallClock::Now).await?;
-                cluster
-                    .wait_for_leader(&cluster.names(), AGREE_TIMEOUT)
-                    .await
-            };
-            let (after, timing) = timed_closely(&run.lab, restoring).await;
-            before.check_same_leader(&after?, "a restore", &timing)?;
+            run.lab.restore(CHECKPOINT, WallClock::Now).await?;
+            let after = cluster
+                .wait_for_leader(&cluster.names(), AGREE_TIMEOUT)
+                .await?;
+            before.check_same_leader(&after, "a restore")?;
             check(run, cluster).await
         })
         .await?;

@@ -81,7 +81,7 @@ async fn steps(run: &Run) -> Outcome {
         .await?;
     run.step("the module is deployed on node2, and nowhere else", async {
         server.wait_for_open_port(80, RUNS_TIMEOUT).await?;
-        workflows::deploy(cluster.lab, deploy_node).await
+        workflows::deploy(deploy_node).await
     })
     .await?;
     let numbers = AtomicUsize::new(0);

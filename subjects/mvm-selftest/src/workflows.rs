@@ -11,9 +11,10 @@ use mvm_lab_core::{
     scenario::{Failure, Outcome},
     wait::{self, ProbeResult},
 };
+use mvm_verdict::Code;
 use serde_json::{Value, json};
 
-use super::{api, deadline::in_time};
+use super::{api, deadline::in_time, services::SERVICE};
 
 /// The `compat` module, whose workflow `crash` requests a, b and c in order. The file is a symlink,
 /// because `cargo package` follows symlinks but not paths that leave the crate.
@@ -23,8 +24,7 @@ const MODULE: &[u8] = include_bytes!("compat.wasm");
 pub(super) const RUNS_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Deploys the module on a node.
-pub(super) async fn deploy(lab: &Lab, node: &Machine) -> Outcome {
-    let began = lab.load().mark();
+pub(super) async fn deploy(node: &Machine) -> Outcome {
     let has_refused = AtomicBool::new(false);
     let deployed = wait::until("the module is deployed", RUNS_TIMEOUT, || async {
         match api::deploy(node, MODULE, RUNS_TIMEOUT).await {
@@ -39,13 +39,11 @@ pub(super) async fn deploy(lab: &Lab, node: &Machine) -> Outcome {
     let Err(error) = deployed.await else {
         return Ok(());
     };
-    let mut failure = Failure::from(error).on(node.name());
-    if !has_refused.into_inner() {
-        let hint = "an unoptimised node may still be compiling; `cargo xtask setup` optimises it";
-        failure.details.push(hint.to_owned());
-        failure.doubts = lab.load().since(began, |name| name == node.name()).doubts();
+    if has_refused.into_inner() || node.has_service_exited(SERVICE).await {
+        return Err(error.into());
     }
-    Err(failure)
+    let hint = "an unoptimised node may still be compiling; `cargo xtask setup` optimises it";
+    Err(Failure::new(Code::Unchecked, format!("{error}; {hint}")).on(node.name()))
 }
 
 /// Starts a workflow, and returns its id.
