@@ -144,7 +144,7 @@ impl ScriptSession<'_> {
         self.finish(async move {
             let _turn = turn;
             if let AfterShutdown::StartVersion(version) = after {
-                machine.inner.stop_for_version(version).await?;
+                machine.inner.stop_for_version(version, &[]).await?;
             } else {
                 machine.inner.shutdown(SHUTDOWN_TIMEOUT).await?;
             }

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use async_recursion::async_recursion as boxed;
 use mvm_agent::container::{BASH, TOOLS};
 
-use super::{Machine, MachineError};
+use super::{Machine, MachineError, Server};
 use crate::run_folder::shell_line;
 
 /// `/dev` is in memory in each kind of machine, so faults of disks do not affect it.
@@ -67,9 +67,9 @@ impl Machine {
         self.state.lock().reports_crashes = true;
     }
 
-    /// The journal is not followed during a shutdown. So this stops the topology's units first, and
-    /// sends later reports to the serial console.
-    pub(super) async fn watch_shutdown(&self, grace: Duration) {
+    /// The journal is not followed during a shutdown. So this first stops the units of `servers`
+    /// and of the topology, and sends later reports to the serial console.
+    pub(super) async fn watch_shutdown(&self, servers: &[&Server], grace: Duration) {
         if !self.has_systemd() || !self.state.lock().reports_crashes {
             return;
         }
@@ -78,8 +78,12 @@ impl Machine {
                  echo '|/bin/sh {HANDLER_FILE} 2 %P %s %c' >core_pattern
              esac"
         );
+        let mut declared = self.declared_units();
+        let mut found = Vec::from_iter(servers.iter().filter_map(|it| it.service.clone()));
+        found.retain(|name| !self.has_service(name));
+        declared.retain(|name| !found.contains(name));
         // The shutdown stops the units in any case.
-        let units = shell_line(&self.declared_units());
+        let units = shell_line(&[found, declared].concat());
         if !units.is_empty() {
             let _ = self
                 .execute_within(&format!("systemctl stop {units}"), grace)

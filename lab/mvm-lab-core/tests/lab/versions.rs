@@ -40,7 +40,7 @@ fn minimal(folder: &Path, words: [&str; 2], upgrade: &str) -> Topology {
 }
 
 async fn switch(machine: &Machine, version: usize) -> Outcome {
-    machine.stop_for_version(version).await?;
+    machine.stop_for_version(version, &[]).await?;
     Ok(machine.start().await?)
 }
 
@@ -63,7 +63,7 @@ fn a_machine_changes_its_program_and_keeps_its_data() {
             machine.succeed("echo mine >/data/own").await?;
             for version in [0, 2] {
                 ensure!(
-                    machine.stop_for_version(version).await.is_err(),
+                    machine.stop_for_version(version, &[]).await.is_err(),
                     "it changed to {version}"
                 );
             }

@@ -16,7 +16,7 @@ use mvm_machine_core::snapshot::Snapshot;
 use mvm_text::listed;
 use mvm_topology::{Container, Member};
 
-use super::{Machine, MachineContainer, MachineError, StartBy, server::STOP_GRACE};
+use super::{Machine, MachineContainer, MachineError, Server, StartBy, server::STOP_GRACE};
 use crate::{activity::Activity, environment::Environment, event::Event};
 
 const CHANGE: &str = "change the version of";
@@ -71,7 +71,8 @@ impl Machine {
     }
 
     /// Shuts the machine down cleanly unless it is off. Each later start boots `version`, an index
-    /// into the machine's `version_names`, on the same disks.
+    /// into the machine's `version_names`, on the same disks. Like the topology's units, `servers`
+    /// are stopped while the journal can still show their crashes.
     ///
     /// # Errors
     ///
@@ -79,14 +80,18 @@ impl Machine {
     /// starting, paused or hanging; if a disk stalls; as [`Machine::shutdown`]. The version is
     /// unchanged then.
     #[boxed]
-    pub async fn stop_for_version(&self, version: usize) -> Result<(), MachineError> {
+    pub async fn stop_for_version(
+        &self,
+        version: usize,
+        servers: &[&Server],
+    ) -> Result<(), MachineError> {
         let name = self.check_version(version)?;
         self.check_can_stop(CHANGE)?;
         if self.is_on().await {
             self.check_awake()?;
             self.publish(Activity::ShuttingDown);
             self.stop_own_services().await;
-            self.watch_shutdown(STOP_GRACE).await;
+            self.watch_shutdown(servers, STOP_GRACE).await;
             self.shutdown(SHUTDOWN_TIMEOUT).await?;
         }
         let qemu = self.qemu().await;

@@ -78,7 +78,9 @@ impl FaultInjector<'_> {
         let machine = self.run.machine(name);
         self.compare_server(name).await;
         let band = RecordedOperation::begin(machine.recorder(), kind.name(), &fault.machines);
-        let stopped = machine.stop_for_version(version).await;
+        let services = self.services(name);
+        let servers = Vec::from_iter(services.supervised());
+        let stopped = machine.stop_for_version(version, &servers).await;
         if let Err(why) = stopped.map_err(|error| error.to_string()) {
             band.fail(&why);
             band.end();
