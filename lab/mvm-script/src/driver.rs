@@ -74,6 +74,10 @@ const FILES: &[(&str, &str)] = &[
         include_str!("../python/mvm_ci_driver/travel.py"),
     ),
     (
+        "unittest_results.py",
+        include_str!("../python/mvm_ci_driver/unittest_results.py"),
+    ),
+    (
         "waiting.py",
         include_str!("../python/mvm_ci_driver/waiting.py"),
     ),

@@ -16,7 +16,7 @@ def violate():
 
 def run(text: str):
     with tempfile.NamedTemporaryFile("w", suffix=".py") as file:
-        file.write(f"import asyncio, os, sys, threading, unittest\n{text}\n")
+        file.write(f"import asyncio, io, os, sys, threading, unittest\n{text}\n")
         file.flush()
         names = {**vars(errors), "__name__": "__main__", "retry": retry, "violate": violate}
         return script.run(file.name, names)
@@ -24,6 +24,10 @@ def run(text: str):
 
 TEST = "def test_a(): 'text'\n"
 METHOD = "\n def test_a(self): pass\n"
+CASE = "class A(unittest.TestCase):\n "
+SKIP = CASE + "def setUp(self): self.skipTest('')" + METHOD
+RUN = "\nunittest.TextTestRunner(io.StringIO()).run(unittest.TestSuite([A('test_a')]))\n"
+MAIN = "\nunittest.main(type('M', (), {'A': A}), argv=['a'], exit=False, testRunner=unittest.TextTestRunner(io.StringIO()))"
 for text, expected in [
     (TEST, ["test_a"]),
     (TEST + "test_a(); assert test_a.__doc__ == 'text'", []),
@@ -49,6 +53,10 @@ for text, expected in [
     ("class TestA:\n @unittest.skip('')" + METHOD + TEST + "test_a()", []),
     ("class TestA:\n @unittest.skipIf(False, '')" + METHOD + TEST + "test_a()", ["TestA.test_a"]),
     ("@unittest.skip('')\nclass TestA:" + METHOD + TEST + "test_a()", []),
+    (SKIP + RUN, ["A.test_a"]),
+    (SKIP + RUN + TEST + "test_a()", []),
+    (CASE + "def test_a(self):\n  with self.subTest(): pass" + RUN, []),
+    (CASE + "@unittest.expectedFailure\n def test_a(self): self.fail()" + RUN, []),
     ("B = unittest.TestCase\nclass Mixin:" + METHOD + "class A(Mixin, B): pass", ["Mixin.test_a"]),
     ("try: violate()\nexcept ServiceFailure: pass", []),
 ]:
@@ -57,6 +65,10 @@ for text, expected in [
 CATCH = "try: violate()\nexcept ServiceFailure as error: "
 for text, expected in [
     ("violate()", CRASH),
+    (CASE + "def test_a(self): self.fail()" + MAIN, {"code": "assertion"}),
+    (CASE + "def test_a(self): violate()" + RUN + "sys.exit(0)", CRASH),
+    (CASE + "def test_a(self):\n  with self.subTest(): violate()" + RUN, CRASH),
+    (CASE + "tearDownClass = violate" + METHOD + RUN, CRASH),
     (CATCH + "raise OSError() from error", CRASH),
     (CATCH + "assert False", {"code": "assertion"}),
     (CATCH + "raise MachineError() from error", {"code": "test-error"}),

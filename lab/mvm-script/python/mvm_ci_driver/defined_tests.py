@@ -48,6 +48,10 @@ class DefinedTests:
                 names.append(name if owner is None else f"{owner}.{name}")
         return names
 
+    def skip(self, case: unittest.TestCase) -> None:
+        """Notes a test that was skipped when its turn came, as by its `setUp`."""
+        self._skipped.update((base.__name__, case._testMethodName) for base in type(case).__mro__)
+
     def define_class(self, new: Any) -> None:
         """Notes a test class, and the methods that it has from other classes of the script."""
         if not isinstance(new, type):

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Dict, List, Optional, Set
 
-from mvm_ci_driver import evidence
+from mvm_ci_driver import evidence, unittest_results
 from mvm_ci_driver.defined_tests import GLOBAL, DefinedTests
 from mvm_ci_driver.errors import MachineError
 from mvm_ci_driver.log import Logger
@@ -44,13 +44,25 @@ def execute(path: Optional[str], names: Dict[str, Any], tests: Optional[DefinedT
 
 
 def run(path: Optional[str], names: Dict[str, Any]) -> Dict[str, Any]:
-    """Runs a script. Returns the exception that ended it, or else the tests that it left out."""
+    """Runs a script. Returns the exception that ended it or failed a test, or else the tests that
+    it left out.
+    """
     tests = names[GLOBAL] = DefinedTests()
+    failures = []
+
+    def fail(error: BaseException) -> None:
+        failures.append((evidence.report(error, explained(error, names), place_of(error)), evidence.clock()))
+
     try:
-        execute(path, names, tests)
+        with unittest_results.watched(fail, tests.skip):
+            execute(path, names, tests)
     except BaseException as error:
         if not (isinstance(error, SystemExit) and error.code in (None, 0)):
-            return {"exception": evidence.report(error, explained(error, names), place_of(error))}
+            fail(error)
+    if failures:
+        first, since = failures[0]
+        first["age_ms"] += max(0, round((evidence.clock() - since) * 1000))
+        return {"exception": first}
     return {"tests_not_run": tests.not_run()}
 
 
