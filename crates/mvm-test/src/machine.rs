@@ -210,15 +210,11 @@ impl Machine {
             code if (code == Some(0)) != must_succeed => ErrorKind::Failed,
             _ => return Ok(String::from_utf8_lossy(output.stdout()).into_owned()),
         };
-        let message = self.inner.command_error(command, &output.0).to_string();
+        let failure = self.inner.command_failure(command, &output.0);
         if kind == ErrorKind::Unknown {
-            return Err(self.error(Code::TestError, message));
+            return Err(self.error(Code::TestError, failure.message));
         }
-        let shortage = self
-            .inner
-            .shortage_in(&String::from_utf8_lossy(output.stderr()));
-        let evidence = Evidence::broken(message).on(self.name());
-        Err(Error::new(kind, evidence.with_doubts(shortage)))
+        Err(Error::new(kind, failure))
     }
 
     fn error(&self, code: Code, message: impl fmt::Display) -> Error {

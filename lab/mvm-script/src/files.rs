@@ -88,7 +88,7 @@ impl ScriptSession<'_> {
         let parent = source.rfind('/').map_or("", |end| &source[..=end]);
         for (kind, is_file) in [("d", false), ("f", true)] {
             let find = format!("find -L {} -type {kind} -print0", quoted(source));
-            let listed = inner.succeed(&find).await?;
+            let listed = succeed(inner, &find).await?;
             for path in listed.split('\0').filter(|path| !path.is_empty()) {
                 let destination = join_within(&folder, path.strip_prefix(parent).unwrap_or(path))?;
                 if is_file {
@@ -163,8 +163,17 @@ async fn make_folder_in(
     let make = format!(
         "[ -d {destination} ] || {{ mkdir -p {destination} && chmod {mode:o} {destination}; }}"
     );
-    machine.succeed(&make).await?;
+    succeed(machine, &make).await?;
     Ok(())
+}
+
+/// Unlike [`Machine::succeed`], it reports a timeout as such.
+async fn succeed(machine: &Machine, command: &str) -> Result<String, RequestError> {
+    let output = machine.execute(command).await?;
+    if !output.success() {
+        return Err(machine.command_failure(command, &output).into());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 async fn make_folder(destination: &Path) -> Result<(), RequestError> {

@@ -7,18 +7,14 @@ use std::{
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::client::{ANY_ADDRESS, DialedStream, ExitStatus, Forward, Output};
-use mvm_clock::Instant;
 use mvm_text::quoted;
 use mvm_verdict::{Code, Evidence};
 
-use super::{Machine, MachineError, state::FailedCommand};
+use super::{Machine, MachineError};
 use crate::wait::{self, ProbeResult};
 
 /// The default timeout of a command.
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A step that fails this soon after a command has failed because of it.
-const FAILURE_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The most output of a failed command that an error shows.
 const OUTPUT_SHOWN_BYTES: usize = 2000;
@@ -36,35 +32,10 @@ impl Machine {
         for (name, value) in &self.member().config.provision.environment {
             shell = shell.env(name, value);
         }
-        let output = shell
+        shell
             .output()
             .await
-            .map_err(|source| self.agent_error(source))?;
-        let failed = (!output.success()).then(|| FailedCommand {
-            ended: Instant::now(),
-            timeout: (output.status == ExitStatus::TimedOut).then_some(timeout),
-            shortage: self.shortage_in(&tail(&output.stderr)),
-        });
-        self.state.lock().failed_command = failed;
-        Ok(output)
-    }
-
-    /// Adds the causes to the evidence for a [`MachineError::Command`] that has just happened.
-    pub(crate) fn explain_command(&self, mut failure: Evidence) -> Evidence {
-        let command = self.state.lock().failed_command.take();
-        let Some(command) = command.filter(|command| {
-            failure.code == Code::Assertion && command.ended.elapsed() < FAILURE_DELAY_MAX
-        }) else {
-            return failure;
-        };
-        if let Some(waited) = command.timeout {
-            failure = Evidence {
-                code: Code::Timeout,
-                ..failure
-            }
-            .after_waiting(waited);
-        }
-        failure.with_doubts(command.shortage)
+            .map_err(|source| self.agent_error(source))
     }
 
     /// Runs a shell command with a timeout of one minute.
@@ -173,6 +144,17 @@ impl Machine {
             machine: self.name().to_owned(),
             source,
         })
+    }
+
+    /// Returns [`Machine::command_error`] with the causes for which that type has no fields.
+    pub fn command_failure(&self, command: &str, output: &Output) -> Evidence {
+        let mut failure = Evidence::broken(self.command_error(command, output).to_string());
+        if output.status == ExitStatus::TimedOut {
+            failure = Evidence::new(Code::Timeout, failure.message).after_waiting(output.duration);
+        }
+        failure
+            .on(self.name())
+            .with_doubts(self.shortage_in(&String::from_utf8_lossy(&output.stderr)))
     }
 
     /// Returns the error for a command that did not end as it had to.

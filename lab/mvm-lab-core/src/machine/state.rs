@@ -3,17 +3,15 @@
 //! The state has one synchronous lock, which is not reentrant. Never hold it across an await, or
 //! while recording an event: listeners may query the machine.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{mem, sync::Arc};
 
 use mvm_agent::client::Agent;
-use mvm_clock::Instant;
 use mvm_gateway::Gateway;
 use mvm_machine_core::{
     machine::{MachineSpec, Running},
     process::{Exit, Held},
     qmp::QmpEvent,
 };
-use mvm_verdict::Evidence;
 use tokio::{
     sync::{Mutex, MutexGuard, broadcast},
     task::JoinSet,
@@ -40,7 +38,6 @@ pub(super) struct RuntimeState {
     pub(super) reports_crashes: bool,
     /// Whether a fault has taken memory since the machine started.
     pub(super) has_had_pressure: bool,
-    pub(super) failed_command: Option<FailedCommand>,
     /// Whether the private disk is known to fit the current version.
     pub(super) is_disk_adapted: bool,
     /// The number of restores, and of starts since the last one.
@@ -60,7 +57,6 @@ impl RuntimeState {
             private_bytes_max: 0,
             reports_crashes: false,
             has_had_pressure: false,
-            failed_command: None,
             is_disk_adapted: false,
             restores_and_starts: (0, 0),
         }
@@ -69,14 +65,6 @@ impl RuntimeState {
     pub(super) fn agent(&self) -> Option<Agent> {
         Some(self.connection.as_ref()?.agent.clone())
     }
-}
-
-/// The causes of a command's failure, for which the released error has no fields.
-pub(super) struct FailedCommand {
-    pub(super) ended: Instant,
-    /// Its time limit, if it reached that.
-    pub(super) timeout: Option<Duration>,
-    pub(super) shortage: Option<Evidence>,
 }
 
 pub(super) struct AgentConnection {

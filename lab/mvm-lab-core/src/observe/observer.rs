@@ -296,13 +296,7 @@ impl RunObserver {
     }
 
     /// Adds the doubts about a failure that has just happened, without asking the guests.
-    pub(crate) fn annotate(&self, mut failure: Evidence) -> Evidence {
-        if let Some(machine) = self
-            .all()
-            .find(|it| failure.machine.as_deref() == Some(it.name()))
-        {
-            failure = machine.explain_command(failure);
-        }
+    pub(crate) fn annotate(&self, failure: Evidence) -> Evidence {
         let is_known = failure.doubts.iter().any(|it| it.code == Code::HostStarved);
         let Some(waited_ms) = failure
             .waited_ms
