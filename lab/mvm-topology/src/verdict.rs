@@ -112,6 +112,15 @@ impl Topology {
 
     /// Returns a warning, if any. It must accept each name that a verdict can suggest.
     fn check_allowed(&self, code: Code, name: Option<&str>) -> Result<Option<String>, String> {
+        if PROPERTY_CODES.contains(&code) {
+            let machine = name.filter(|name| self.machines.iter().any(|it| it.is_named(name)));
+            return Ok(machine.map(|name| {
+                format!(
+                    "{} is a machine or group, but this rule matches only names of properties",
+                    quoted(name)
+                )
+            }));
+        }
         let Some((name, problem)) = self.undeclared(name) else {
             return Ok(None);
         };

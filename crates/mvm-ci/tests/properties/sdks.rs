@@ -138,7 +138,7 @@ fn check_verdicts(project: &Project, machine: &str, location: &str) -> Printed {
     assert_ne!(random_number(&restored), random_number(&other));
 
     project.run(HUNT, 3).has(
-        r#"4 properties were never reached or never true: "missed: always", "missed: reachable", "missed: sometimes", "missed: sometimes false""#,
+        r#"["missed: always","missed: reachable","missed: sometimes","missed: sometimes false"]"#,
     );
     project.run(&format!("{HUNT} --excuse 'missed: *'"), 0);
 

@@ -180,12 +180,25 @@ fn unreached(properties: &Properties, policy: &Policy) -> Vec<Evidence> {
     let names = properties
         .with_status(Status::Unreached)
         .map(|property| &property.name);
-    grouped(Code::UnreachedProperty, names, policy, |names| {
+    let is_allowed = |name: &str| level(policy, Code::UnreachedProperty, name) == Level::Allow;
+    let (mut together, mut apart): (Vec<_>, Vec<_>) = names.partition(|name| is_allowed(name));
+    // The line that allows properties can name only those with evidence of their own.
+    if !(2..=NAMES_MAX).contains(&apart.len()) {
+        together.append(&mut apart);
+    }
+    let apart = apart.into_iter().map(|name| {
+        let text = format!(
+            "the property {} was never reached or never true",
+            quoted(name)
+        );
+        Evidence::new(Code::UnreachedProperty, text).about(name)
+    });
+    let together = grouped(Code::UnreachedProperty, together, policy, |names| {
         let count = counted(names.len(), "property was", "properties were");
         let shown = listed(names.iter().take(NAMES_MAX).map(quoted));
         let more = if names.len() > NAMES_MAX { ", ..." } else { "" };
         let text = format!("{count} never reached or never true: {shown}{more}");
-        if level(policy, Code::UnreachedProperty, names[0]) == Level::Allow {
+        if is_allowed(names[0]) {
             return text;
         }
         let flag = shell_line(&["--excuse".to_owned(), names[0].to_owned()]);
@@ -193,7 +206,8 @@ fn unreached(properties: &Properties, policy: &Policy) -> Vec<Evidence> {
             "{text}; try a longer --for or other --faults, or excuse what this test cannot reach, \
              with {flag} or `excused` in [properties]"
         )
-    })
+    });
+    apart.chain(together).collect()
 }
 
 /// Returns one piece of evidence for all subjects that the policy treats alike, so that a hundred
@@ -309,6 +323,16 @@ mod tests {
                 .map(|why| why.contains("--excuse 'a b'"))
         });
         assert_eq!(doubts, [Some(true), None, None]);
+    }
+
+    #[test]
+    fn a_few_unreached_properties_are_allowed_by_name() {
+        let all = sum(["p", "q"].map(|name| asserting(name, Kind::Sometimes, false)));
+        let text = whole(&all).to_string();
+        assert!(
+            text.contains(r#"allow.unreached-property = ["p","q"]"#),
+            "{text}"
+        );
     }
 
     #[test]

@@ -153,6 +153,9 @@ fn names_that_may_be_misspelt_get_a_warning() {
     for (key, expected) in [
         ("allow.crash = 'lgo'", 1),
         ("allow.crash = 'postgres'", 0),
+        ("allow.property = 'db1'", 1),
+        ("allow.unreached-property = 'db'", 1),
+        ("allow.property = 'db1 leads'", 0),
         ("deny.partial-coverage = 'kil'", 1),
         ("deny.partial-coverage = 'kill'", 0),
     ] {
