@@ -84,9 +84,9 @@ fn run_topology(topology: &Topology) {
     let names_script = definition.topology.script.path.is_some();
     let reread = |selection: &_| topology.load_commands(selection);
     let test = match Test::load(definition, request, Wanted::Any, &reread) {
-        Err(LoadError::Script(ScriptError::NoScript { .. })) if !names_script => {
-            panic!("the topology has no script and no workload; add one, or use test_cluster")
-        }
+        Err(LoadError::Script(ScriptError::NoScript { .. })) if !names_script => or_panic(Err(
+            "the topology has no script and no workload; add one, or use test_cluster",
+        )),
         test => or_panic(test),
     };
     mvm_lab_core::test_cluster(test.scenario.topology, async |run| {

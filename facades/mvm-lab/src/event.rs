@@ -67,6 +67,11 @@ pub struct Details {
     /// The remarks on the verdict, which the reports print.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     remarks: Vec<String>,
+    #[serde(
+        rename = "evidence",
+        skip_serializing_if = "mvm_verdict::Conclusion::is_empty"
+    )]
+    conclusion: mvm_verdict::Conclusion,
 }
 
 thread_local! {
@@ -122,6 +127,7 @@ pub(crate) fn internal_listener(mut listener: Listener) -> internal::Listener {
             ends,
             seed,
             remarks,
+            conclusion,
             ..
         } = details;
         let begins = begins.map(Injected::from_internal);
@@ -130,6 +136,7 @@ pub(crate) fn internal_listener(mut listener: Listener) -> internal::Listener {
             ends,
             seed,
             remarks,
+            conclusion,
         });
         listener(&Stamped { at_ms, event });
         CURRENT.set(outer);
@@ -143,6 +150,7 @@ pub(crate) fn released_listener(mut listener: internal::Listener) -> Listener {
             ends,
             seed,
             remarks,
+            conclusion,
         } = Details::current();
         let begins = begins.map(Injected::into_internal);
         listener(&internal::TimedEvent {
@@ -153,6 +161,7 @@ pub(crate) fn released_listener(mut listener: internal::Listener) -> Listener {
                 ends,
                 seed,
                 remarks,
+                conclusion,
                 ..internal::EventDetails::default()
             },
         });

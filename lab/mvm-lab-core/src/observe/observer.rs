@@ -253,6 +253,13 @@ impl RunObserver {
         counts.get(service).copied().unwrap_or(0)
     }
 
+    /// Returns the time since the last restart of a service or unit, if it has had one.
+    pub fn since_restart(&self, machine: &str, service: &str) -> Option<Duration> {
+        let mut detector = self.detector.lock();
+        let restarted = detector.machine(machine).startups.restarted(service)?;
+        Some(self.recorder.elapsed().saturating_sub(restarted))
+    }
+
     /// Returns the time from a restart of a service or unit to its latest unexplained failure.
     pub fn failed_life(&self, machine: &str, service: &str) -> Option<Duration> {
         let mut detector = self.detector.lock();

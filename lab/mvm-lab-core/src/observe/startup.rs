@@ -101,6 +101,11 @@ impl Startups {
         self.services.get(stem(service))?.failed_life
     }
 
+    pub(super) fn restarted(&self, service: &str) -> Option<Duration> {
+        let own = self.services.get(stem(service));
+        own.map_or(self.booted, |own| own.restarted)
+    }
+
     pub(super) fn awaits_port(&self) -> bool {
         let mut all = self.services.values();
         all.any(|it| it.port.is_some() && it.restarted.is_some() && it.listening.is_none())
@@ -119,7 +124,7 @@ impl Startups {
 
     pub(super) fn stage(&self, now: Duration, service: &str) -> Stage {
         let own = self.services.get(stem(service));
-        let Some(restarted) = own.map_or(self.booted, |own| own.restarted) else {
+        let Some(restarted) = self.restarted(service) else {
             return Stage::Running;
         };
         let connecting = CONNECTING_TIMES[usize::from(service != stem(service))];

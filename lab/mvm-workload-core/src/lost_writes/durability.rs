@@ -118,7 +118,7 @@ impl Durability {
              give [{}], and those of unknown outcome cannot explain the difference",
             read.operation.returned,
             mvm_text::listed(last),
-            mvm_text::listed(&ledger.expected)
+            mvm_text::listed(ledger.expected)
         );
         self.example = (self.absent > 0).then(|| (text, events(read).into()));
     }

@@ -125,6 +125,11 @@ async fn examine(
             "the final reads are incomplete",
         ));
     }
+    if checked.verdict.validity == Validity::Valid && !state.has_read_all() {
+        checked.verdict.validity = Validity::Unknown;
+        let why = "the final reads failed, so data may have been lost";
+        checked.verdict.explanation.push(why.to_owned());
+    }
     (checked, evidence)
 }
 

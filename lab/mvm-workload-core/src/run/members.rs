@@ -133,6 +133,7 @@ impl Members {
     ) -> Vec<Absence> {
         let (run, allowed, excused) = (recovery.run, recovery.allowed, recovery.excused());
         let unhealthy = Vec::from_iter(unhealthy.iter().filter_map(|it| it.seen.machine.clone()));
+        recovery.supervisor.await_recent_starts().await;
         // This also counts the ends so far, so that later ones are known to be new.
         recovery.supervisor.down().await;
         let began = run.observer().mark_load();

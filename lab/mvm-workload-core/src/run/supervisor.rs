@@ -17,6 +17,8 @@ pub(super) const SUPERVISE_INTERVAL: Duration = Duration::from_secs(5);
 /// A service that has failed is up once it has lasted this long. A unit without a port needs the
 /// second time, which exceeds the delays of systemd that the lab awaits.
 const STEADY_UPTIME: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(14)];
+/// The same for one that has not failed, with and without a port.
+const FIRST_UPTIME: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
 /// A service that has lasted longer than this did not fail because of its start.
 const FAILED_START_MAX: Duration = Duration::from_secs(60);
 
@@ -125,6 +127,16 @@ impl<'a> Supervisor<'a> {
             // If it fails, the service is reported as down.
             let _ = self.restart().await;
         }
+    }
+
+    /// Gives the services that the last faults have restarted the time to fail.
+    pub(super) async fn await_recent_starts(&self) {
+        let observer = self.machines.run.observer();
+        let waits = self.machines.supervised().into_iter().filter_map(|it| {
+            let age = observer.since_restart(&it.machine, &it.name?)?;
+            FIRST_UPTIME[usize::from(it.port.is_none())].checked_sub(age)
+        });
+        sleep(waits.max().unwrap_or_default()).await;
     }
 
     /// Returns the services that are down. Polling this supervises them too.

@@ -71,7 +71,8 @@ fn a_move_discards_what_the_prompt_did() {
             ("goto('end')", "the end (failed), exact"),
             ("old.revert()", "from before the last move"),
             (read, r"'two\n'"),
-            ("step(-2)", "exact so far"),
+            // The lab asks the guests about their memory between the failure and the end.
+            ("step(-3)", "exact so far"),
             (read, r"'one\n'"),
             // The script would write again after a second.
             ("n1.succeed('sleep 2; cat /tmp/a')", r"'one\n'"),

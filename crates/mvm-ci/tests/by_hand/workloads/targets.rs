@@ -70,14 +70,14 @@ fn a_service_that_ends_at_every_start_fails_unless_its_machine_is_exempt() {
 #[test]
 fn a_service_that_needs_several_starts_is_supervised_until_it_is_up() {
     let more = "services.worker.command = ['sh', '-c', \
-                'echo >>/tmp/n; case $(wc -l </tmp/n) in [2-5]) exit 1; esac; exec sleep 1000']\n";
+                'mkdir /tmp/0 || { sleep 2; { mkdir /tmp/1 || mkdir /tmp/2; } && exit 1; }; exec sleep 1000']\n";
     let topology = TOPOLOGY.replace("kinds = []", "only.idle = []")
         + more
         + "services.idle.command = ['sleep', '1000']";
     let said = Test::new(&topology, "pass").expect(
         "test . --faults kill --seed 1",
         0,
-        "exited by itself 4 times",
+        "exited by itself 2 times",
     );
     assert!(
         said.contains("no faults for one/idle (faults.only"),
