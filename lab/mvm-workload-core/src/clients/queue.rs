@@ -92,7 +92,7 @@ impl Client for Queue {
                 self.ask("/cluster", None).await?;
                 Ok(Answer::ok(Value::Null))
             }
-            protocol::WRITE_MARKER => self.write_marker().await.map(Answer::ok),
+            protocol::WRITE_MARKER => self.write_marker(&call.key).await.map(Answer::ok),
             protocol::FIND_MARKER => {
                 let path = format!("/api/v1/jobs/{}", text(&call.key));
                 match self.http.send(&path, None, deadline).await? {
@@ -137,10 +137,11 @@ impl Queue {
         }
     }
 
-    /// Returns the id of a cancelled job. All attempts share one job, since a drain would wait for
-    /// one that an error has left pending.
-    async fn write_marker(&mut self) -> Result<Value, ClientError> {
-        let job = json!({ "kind": MARKER, "payload": {}, "idempotency_key": MARKER });
+    /// Returns the id of a cancelled job. All attempts with one key share one job, since a drain
+    /// would wait for one that an error has left pending.
+    async fn write_marker(&mut self, key: &Value) -> Result<Value, ClientError> {
+        let key = key.as_str().unwrap_or(MARKER);
+        let job = json!({ "kind": MARKER, "payload": {}, "idempotency_key": key });
         let id = self.ask("/api/v1/jobs", Some(&job)).await?["id"].clone();
         let path = format!("/api/v1/jobs/{}", text(&id));
         if self.ask(&path, None).await?["job"]["state"] == "pending" {

@@ -1,5 +1,6 @@
 //! Each current, undamaged member that was ready before the faults must be ready after the
-//! recovery: its services are up, and its health check and the client's `ready` succeed.
+//! recovery: its services are up, its health check and the client's `ready` succeed, and it shares
+//! the data set of a built-in client.
 //!
 //! This file observes and waits. [`rule`] says what follows for a member that is still absent.
 
@@ -140,14 +141,24 @@ impl Members {
         let limit = began.max(recovery.healed + allowed);
         let (mut last_return, mut fewest) = (recovery.healed, None);
         let (mut measured, mut is_working) = (began, true);
+        let (members, mut joined) = (self.ready.clone(), Vec::new());
         loop {
             let mut down = recovery.supervisor.down_or_unproven().await;
             down.retain(|service| !excused.contains(&service.machine));
             let mut skipped = [&excused[..], &unhealthy].concat();
             skipped.extend(down.iter().map(|service| service.machine.clone()));
-            let unready = self
+            let mut unready = self
                 .ask_ready(recovery, SUPERVISE_INTERVAL, |name| !skipped.contains(name))
                 .await;
+            let mut back = members.clone();
+            back.retain(|name| !skipped.contains(name) && !self.ready.contains(name));
+            if back != joined {
+                // Each round has a new marker, so a member that lags needs ever longer rounds.
+                let wait = (began.elapsed() / 2).max(SUPERVISE_INTERVAL);
+                let apart = find_apart(recovery, back.clone(), wait).await;
+                joined = if apart.is_empty() { back } else { Vec::new() };
+                unready.extend(apart);
+            }
             // A start that failed before another member's return may succeed now.
             let count = down.len() + unready.len();
             if count < *fewest.get_or_insert(count) {
@@ -195,8 +206,7 @@ impl Members {
             .await;
         let mut absences = Vec::new();
         for (name, why) in unready {
-            let text = format!("{name} is no longer ready ({why})");
-            absences.push(absence(Condition::Running, &name, text));
+            absences.push(unready_member(&name, &why));
             self.ready.push(name);
         }
         absences
@@ -238,6 +248,36 @@ impl Members {
         }
         absences
     }
+}
+
+/// Returns those of these members that lack a new marker, written where clients were served.
+#[boxed]
+async fn find_apart(
+    recovery: &Recovery<'_>,
+    mut members: Vec<String>,
+    wait: Duration,
+) -> Vec<Absence> {
+    let Some(pool) = recovery.traffic.clients() else {
+        return Vec::new();
+    };
+    members.sort_by_cached_key(|name| {
+        !pool
+            .state()
+            .changed_at(recovery.healed)
+            .any(|it| it == name)
+    });
+    let apart = recovery
+        .supervised(pool.launcher().apart(&members, wait))
+        .await;
+    apart
+        .iter()
+        .map(|(name, why)| unready_member(name, why))
+        .collect()
+}
+
+fn unready_member(name: &str, why: &str) -> Absence {
+    let text = format!("{name} is no longer ready ({why})");
+    absence(Condition::Running, name, text)
 }
 
 /// Returns the time after the limit in which a service shows whether it still ends at every start.

@@ -4,10 +4,10 @@
 //! long, so it is left to `ready`. A cluster's identity would prove less: servers that start alone
 //! from one image or configuration have the same one.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use async_recursion::async_recursion as boxed;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use mvm_clock::Instant;
 use mvm_lab_core::scenario::Outcome;
 use mvm_text::{duration::show, listed};
@@ -64,6 +64,76 @@ impl ClientLauncher<'_> {
                 return Err(Evidence::new(Code::WrongServer, message).on(first));
             }
             wait = waited.min(join_timeout.saturating_sub(waited));
+        }
+    }
+
+    /// Returns those of `members` that are not seen to share the data set within `wait`, with the
+    /// reason. The first member has the data set, unless more members share another one.
+    #[boxed]
+    pub(crate) async fn apart(
+        &self,
+        members: &[String],
+        wait: Duration,
+    ) -> BTreeMap<String, String> {
+        let index = |name: &String| {
+            self.addresses
+                .servers
+                .iter()
+                .position(|it| it.machine == *name)
+        };
+        let members = Vec::from_iter(members.iter().filter_map(index));
+        if members.len() < 2 || !matches!(self.spec.client.client, ClientPlan::BuiltIn(_)) {
+            return BTreeMap::new();
+        }
+        let mut apart = self.apart_from(members[0], &members, wait).await;
+        if 2 * apart.len() > members.len() {
+            let others = self.apart_from(apart[0].0, &members, wait).await;
+            if others.len() < apart.len() && others.iter().any(|it| it.0 == members[0]) {
+                apart = others;
+            }
+        }
+        let named = |(machine, why)| (self.name(machine).to_owned(), why);
+        apart.into_iter().map(named).collect()
+    }
+
+    #[boxed]
+    async fn apart_from(
+        &self,
+        writer: usize,
+        members: &[usize],
+        wait: Duration,
+    ) -> Vec<(usize, String)> {
+        let mut session = Session::new(self, writer);
+        // The key makes the queue's marker another one than that of the set-up.
+        let line = json!({ "f": WRITE_MARKER, "key": "recovered", "value": null }).to_string();
+        let written = match session.attempt(WRITE_MARKER, &line, OPEN_TIMEOUT).await {
+            Ok(written) if written.value.is_null() => return Vec::new(),
+            Ok(written) => written,
+            Err(_) => return vec![(writer, session.last_error)],
+        };
+        let (marker, source) = (
+            &written.value,
+            written.node.as_deref().unwrap_or(self.name(writer)),
+        );
+        let asked = members.iter().map(|&machine| async move {
+            let mut session = Session::new(self, machine);
+            let why = match self.lacks_marker(&mut session, marker, wait, wait).await {
+                Ok(name) => format!(
+                    "it does not share the data set: a write to {source} did not reach {}",
+                    name?
+                ),
+                Err(_) => session.last_error,
+            };
+            Some((machine, why))
+        });
+        let apart = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+        // Of two primaries, the writer's client may have chosen the stray one.
+        match apart.iter().find(|it| it.0 == writer) {
+            Some((_, why)) if source != self.name(writer) => {
+                let stray = members.iter().filter(|it| self.name(**it) == source);
+                stray.map(|machine| (*machine, why.clone())).collect()
+            }
+            _ => apart,
         }
     }
 
@@ -138,7 +208,7 @@ mod tests {
 
     /// Runs a stand-in for a built-in client, whose marker is the number of the round. `found` is
     /// its result of `find-marker`, in Python.
-    async fn confirm(found: &str, seconds: u64) -> Outcome {
+    async fn with_client<T>(found: &str, test: impl AsyncFnOnce(&ClientLauncher<'_>) -> T) -> T {
         let client = format!(
             "
 import json, sys
@@ -159,9 +229,26 @@ for call in map(json.loads, sys.stdin):
             .iter()
             .map(|name| (name.clone(), name.clone()));
         let launcher = ClientLauncher::new(&spec, Addresses::of(servers, 1), folder.path());
-        launcher
-            .confirm_one_data_set(Duration::from_secs(seconds))
-            .await
+        test(&launcher).await
+    }
+
+    async fn confirm(found: &str, seconds: u64) -> Outcome {
+        let allowed = Duration::from_secs(seconds);
+        with_client(found, async |it| it.confirm_one_data_set(allowed).await).await
+    }
+
+    #[tokio::test]
+    async fn only_members_without_the_marker_are_apart() {
+        let members = ["n2", "n1"].map(String::from);
+        for (found, expected) in [
+            ("node == 'n2'", "n1"),
+            ("node == 'n2' or None", ""),
+            ("node != 'n3'", ""),
+        ] {
+            let apart =
+                with_client(found, async |it| it.apart(&members, Duration::ZERO).await).await;
+            assert_eq!(String::from_iter(apart.into_keys()), expected, "{found}");
+        }
     }
 
     #[tokio::test]
