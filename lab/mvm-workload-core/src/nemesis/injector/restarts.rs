@@ -58,6 +58,24 @@ impl FaultInjector<'_> {
         join_all(waits).await;
     }
 
+    /// Returns those of `ports` whose service has exited, each with whether it has failed. Units are
+    /// no services, and that of a container lasts while its policy restarts it.
+    async fn exited_ports(&self, machine: &str, ports: &[u16]) -> Vec<(u16, bool)> {
+        let (services, machine) = (self.services(machine), self.run.machine(machine));
+        let mut exited = Vec::new();
+        for server in services.all() {
+            if let (Some(name), Some(port)) = (&server.service, server.port)
+                && ports.contains(&port)
+                && machine.has_service_exited(name).await
+            {
+                exited.push((port, !machine.has_service_succeeded(name).await));
+            }
+        }
+        exited
+    }
+
+    /// Returns whether all ports listen. It does not wait for that of a failed service, which only
+    /// the recovery starts again. One that has exited with 0 may have left a daemon.
     async fn await_ports(&self, machine: &str, ports: &[u16]) -> bool {
         let began = Instant::now();
         let longest = self.longest_restart();
@@ -67,14 +85,18 @@ impl FaultInjector<'_> {
         } else {
             LISTEN_TIMEOUT
         });
-        while !self.listens(machine, ports).await {
+        let mut awaited = ports.to_vec();
+        while !self.listens(machine, &awaited).await {
+            let exited = self.exited_ports(machine, &awaited).await;
+            awaited.retain(|port| !exited.contains(&(*port, true)));
             if began.elapsed() > allowed {
                 // It takes this long at least. Not more than the first wait, or waits for a server
                 // that is gone would keep doubling.
+                let is_starting = !is_damaged && exited.is_empty();
                 let mut state = self.state.lock();
                 state.longest_restart = state
                     .longest_restart
-                    .max(allowed.min(LISTEN_TIMEOUT) * u32::from(!is_damaged));
+                    .max(allowed.min(LISTEN_TIMEOUT) * u32::from(is_starting));
                 state.late.insert(machine.to_owned());
                 return false;
             }
@@ -82,6 +104,14 @@ impl FaultInjector<'_> {
                 (began.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_millis(400)),
             )
             .await;
+        }
+        if awaited != ports {
+            let mut state = self.state.lock();
+            if !awaited.is_empty() {
+                state.longest_restart = state.longest_restart.max(began.elapsed());
+            }
+            state.late.insert(machine.to_owned());
+            return false;
         }
         self.state.lock().late.remove(machine);
         self.update_services(machine).await;
