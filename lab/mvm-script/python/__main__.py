@@ -25,7 +25,7 @@ def main(arguments: List[str]) -> int:
     # Scripts write their outputs to $out, as under Nix.
     os.environ["out"] = str(driver.out_dir)
     names = driver.names()
-    script.tell_of_threads(driver.logger)
+    thread_errors = script.tell_of_threads(driver.logger)
     if arguments[0] == "run":
         sys.stdout = Printed(engine)
     names["__name__"] = "__main__"
@@ -36,6 +36,7 @@ def main(arguments: List[str]) -> int:
         travel.run(engine, names, arguments[1])
         return 0
     path = arguments[1] if len(arguments) > 1 else None
+    names = script.become_main(path, names)
     names["test_script"] = lambda: script.execute(path, names)
     names["run_tests"] = names["test_script"]
     if arguments[0] == "repl":
@@ -47,7 +48,7 @@ def main(arguments: List[str]) -> int:
     else:
         if seed is not None:
             engine.watch_modules(path)
-        result = script.run(path, names)
+        result = {**script.run(path, names), "thread_errors": thread_errors}
         if seed is not None:
             engine.record_modules()
     preparation.end()

@@ -211,9 +211,8 @@ pub(crate) async fn run(
     }
     let tests_not_run =
         outcome.map_err(|failure| with_start_error(failure, session.take_start_error()))?;
-    for name in tests_not_run {
-        let message = format!("the script defines {name}, but never ran it; call it");
-        run.report(Evidence::new(Code::TestNotRun, message).about(name));
+    for gap in tests_not_run {
+        run.report(gap);
     }
     if is_script {
         for machine in session.machines.values() {

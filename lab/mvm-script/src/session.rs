@@ -13,6 +13,7 @@ use mvm_lab_core::{
     scenario::{Outcome, Run},
 };
 use mvm_machine_core::cache::ContentKey;
+use mvm_verdict::{Code, Evidence};
 use parking_lot::Mutex as SyncMutex;
 use serde_json::Value;
 
@@ -28,7 +29,7 @@ use crate::{
 };
 
 /// The tests that a script has left out, or the evidence of the exception that ended it.
-pub(crate) type ScriptResult = Outcome<Vec<String>>;
+pub(crate) type ScriptResult = Outcome<Vec<Evidence>>;
 
 /// A script's view of a run.
 pub(crate) struct ScriptSession<'r> {
@@ -127,9 +128,24 @@ impl<'r> ScriptSession<'r> {
             TestVerb::Finished {
                 exception,
                 tests_not_run,
+                tests_raised,
+                thread_errors,
             } => {
+                for error in thread_errors {
+                    self.run.remark(error);
+                }
+                let gap = |name: String, why: &str| {
+                    let message = format!("the script defines {name}, but {why}");
+                    Evidence::new(Code::TestNotRun, message).about(name)
+                };
+                let ignored = "it never ran to its end: it raised an exception that was ignored";
+                let not_run = tests_not_run
+                    .into_iter()
+                    .map(|name| gap(name, "never ran it; call it"));
+                let raised = tests_raised.into_iter().map(|name| gap(name, ignored));
+                let gaps = not_run.chain(raised).collect();
                 let failure = exception.map(|exception| exception.into_evidence(self.run));
-                *self.finished.lock() = Some(failure.map_or(Ok(tests_not_run), Err));
+                *self.finished.lock() = Some(failure.map_or(Ok(gaps), Err));
             }
         }
         Value::Null

@@ -262,6 +262,12 @@ pub(crate) enum TestVerb {
         /// The tests that the script defines and has not run.
         #[serde(default)]
         tests_not_run: Vec<String>,
+        /// Those that ended with an exception, and never returned.
+        #[serde(default)]
+        tests_raised: Vec<String>,
+        /// Summaries of the exceptions that ended threads.
+        #[serde(default)]
+        thread_errors: Vec<String>,
     },
 }
 

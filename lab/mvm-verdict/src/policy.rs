@@ -72,20 +72,27 @@ pub enum Scope {
 impl Policy {
     /// Returns the level that the rules give this evidence.
     pub fn level(&self, evidence: &Evidence) -> Level {
-        self.rule_for(evidence)
+        // A script that may not have an exit may not have the worse end either.
+        let denied_exit = || {
+            let applies = evidence.code == Code::Crash && evidence.context == Context::Script;
+            self.rule_for(Code::Exit, evidence)
+                .filter(|rule| applies && rule.level == Level::Deny)
+        };
+        self.rule_for(evidence.code, evidence)
+            .or_else(denied_exit)
             .map_or(Level::Default, |rule| rule.level)
     }
 
-    fn rule_for(&self, evidence: &Evidence) -> Option<&Rule> {
+    fn rule_for(&self, code: Code, evidence: &Evidence) -> Option<&Rule> {
         let rules = self.rules.iter().filter(|rule| {
-            rule.code == evidence.code
+            rule.code == code
                 && rule.code.is_configurable()
                 && !(rule.is_of_workload && evidence.context == Context::Script)
         });
         let machine = evidence.machine.as_ref();
         let group = machine.and_then(|machine| self.groups.get(machine));
         let is_shadowed = |name: &String| {
-            evidence.code == Code::Exit
+            code == Code::Exit
                 && evidence.subject.is_some()
                 && machine.is_some_and(|own| self.shadowed.contains(&(own.clone(), name.clone())))
         };

@@ -108,6 +108,13 @@ impl PendingExit {
 }
 
 impl BootState {
+    /// Returns whether a process has just reported its crash, and has not been seen to end.
+    pub(super) fn is_crashing(&self, now: Duration) -> bool {
+        let of_units = self.journal.values().map(|(_, output)| output);
+        let mut outputs = self.services.values().chain(of_units);
+        outputs.any(|output| output.crash_report(now).is_some())
+    }
+
     /// Returns whether a report of the kernel only repeats the end of a service, or follows from
     /// a kill or from systemd's watchdog.
     pub(super) fn explains(&self, exit: &PendingExit) -> bool {

@@ -82,6 +82,12 @@ impl IncidentDetector {
         }
     }
 
+    /// Returns whether a crash that would count still waits for the end of its handler.
+    pub(super) fn awaits_crash(&self, now: Duration) -> bool {
+        let mut machines = self.machines.values();
+        machines.any(|machine| !machine.is_excused(now) && machine.boot.is_crashing(now))
+    }
+
     /// Classifies all ends of the phase, including those of services that never started again.
     pub(super) fn settle_all(&mut self) {
         self.settle(Duration::MAX);

@@ -22,6 +22,7 @@ use super::{
     incident::{Incident, IncidentKind},
     load::{HostLoad, LoadHistory},
     log::Phase,
+    output::HANDLER_TIME,
     properties::default_properties,
 };
 use crate::{
@@ -37,6 +38,7 @@ const JOURNAL_TIMEOUT: Duration = Duration::from_secs(60);
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(10);
 /// A fault may suspend a guest while its ports are read.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(2);
+const HANDLER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Watches the machines of a run. A script is in control until a workload begins.
 pub struct RunObserver {
@@ -85,7 +87,7 @@ impl RunObserver {
             is_off: AtomicBool::default(),
             _subscription,
         };
-        if observer.denies(&[Code::Crash]) {
+        if observer.denies(&[Code::Crash, Code::Exit]) {
             observer
                 .machines
                 .iter()
@@ -212,6 +214,7 @@ impl RunObserver {
         self.poll().await;
         if self.trouble().is_none() {
             self.complete_journals().await;
+            self.await_crash_handlers().await;
         }
         self.detector.lock().settle_all();
         self.settle(Duration::MAX);
@@ -371,6 +374,7 @@ impl RunObserver {
     pub(crate) async fn after_success(&self) {
         if self.is_on() {
             self.sync_if_denied().await;
+            self.await_crash_handlers().await;
             self.report_unapplied_damage();
         }
     }
@@ -483,6 +487,16 @@ impl RunObserver {
             self.complete_journals().await;
             // Consoles and services have channels of their own.
             mvm_clock::sleep(super::boot::SETTLING_TIME).await;
+        }
+    }
+
+    /// Waits for the end of services that have just printed a crash report.
+    async fn await_crash_handlers(&self) {
+        let deadline = self.recorder.elapsed() + HANDLER_TIME;
+        let is_awaited = |now| now < deadline && self.detector.lock().awaits_crash(now);
+        while is_awaited(self.recorder.elapsed()) {
+            mvm_clock::sleep(HANDLER_POLL_INTERVAL).await;
+            self.settle(self.recorder.elapsed());
         }
     }
 

@@ -29,7 +29,7 @@ const CRASH_SIGNALS: [(i32, &str); 7] = [
 ];
 
 /// A crash handler may take this long to print its stack traces and exit.
-const HANDLER_TIME: Duration = Duration::from_secs(15);
+pub(super) const HANDLER_TIME: Duration = Duration::from_secs(15);
 /// The headings of the crash reports of the JVM, Redis, glog and sanitizers.
 const CRASH_HEADINGS: [&str; 6] = [
     "A fatal error has been detected by the Java Runtime",
@@ -112,6 +112,12 @@ impl OutputTail {
         self.handled = None;
     }
 
+    /// Returns the line of a crash report whose handler may still run at the time `now`.
+    pub(super) fn crash_report(&self, now: Duration) -> Option<&String> {
+        let (reported, line) = self.handled.as_ref()?;
+        (now <= *reported + HANDLER_TIME).then_some(line)
+    }
+
     pub(super) fn is_recent(&self, now: Duration) -> bool {
         now <= self.last_at + RECENT
     }
@@ -122,10 +128,7 @@ impl OutputTail {
             report.has_exit_code(status) || self.is_recent(at) && self.ends_with(report)
         });
         let mut lines = self.excerpt(report);
-        let handled = self
-            .handled
-            .as_ref()
-            .filter(|(reported, _)| at <= *reported + HANDLER_TIME);
+        let handled = self.crash_report(at);
         let last = self.lines.back().map_or("", String::as_str);
         let signal = signal_of(status);
         let crash = CRASH_SIGNALS
@@ -137,7 +140,7 @@ impl OutputTail {
             _ if signal.is_some() => return (Cause::Error, lines),
             (_, Some(Runtime::Rust | Runtime::Go | Runtime::Sanitizer)) => Cause::Panic,
             _ if handled.is_some() => {
-                if let Some((_, line)) = handled.filter(|(_, line)| !lines.contains(line)) {
+                if let Some(line) = handled.filter(|line| !lines.contains(line)) {
                     lines.splice(..0, [line.clone(), "...".to_owned()]);
                 }
                 Cause::HandledCrash

@@ -68,6 +68,20 @@ fn console(text: &str) -> Vec<Activity<'_>> {
 }
 
 #[test]
+fn a_crash_report_is_awaited_until_its_service_ends_or_it_is_old() {
+    let (mut detector, now) = (detector(""), Duration::ZERO);
+    for (activity, is_awaited) in [
+        (ServiceLine("db", "ready"), false),
+        (ServiceLine("db", "=== REDIS BUG REPORT START"), true),
+        (ABORT, false),
+    ] {
+        detector.observe(now, "a", activity);
+        assert_eq!(detector.awaits_crash(now), is_awaited);
+        assert!(!detector.awaits_crash(Duration::from_secs(16)));
+    }
+}
+
+#[test]
 fn a_known_failure_excuses_only_a_crash_soon_after_it_on_its_machine() {
     for (machine, seconds, fails) in [("a", 1, false), ("a", 11, true), ("b", 1, true)] {
         let mut detector = detector("");

@@ -1,6 +1,6 @@
-"""Finds the tests that a script defines and never runs.
+"""Finds the tests that a script defines and never runs to their end.
 
-Each test's body gets a first statement that sets a flag. So it does not matter who calls it, a
+Each test's body is put in a `with` block that sets flags. So it does not matter who calls it, a
 coroutine or generator counts only once it starts, and other code runs at full speed.
 """
 
@@ -10,8 +10,9 @@ import ast
 import mmap
 import re
 import unittest
+from contextlib import ExitStack
 from types import CodeType
-from typing import Any
+from typing import Any, Callable
 
 # The script's global that holds its `DefinedTests`.
 GLOBAL = "__mvm_ci_tests__"
@@ -26,6 +27,7 @@ class DefinedTests:
         self._classes: set[str] = set()
         self._inherited: set[tuple[str, str]] = set()
         self._skipped: set[tuple[str, str]] = set()
+        self._expected_to_fail: set[tuple[str, str]] = set()
         self.defined: set[int] = set()
 
     def compile(self, source: bytes, path: str) -> CodeType:
@@ -33,24 +35,48 @@ class DefinedTests:
         tree = ast.parse(source, path)
         self._instrument(tree, None, True)
         # Shared memory also shows the calls in forked processes.
-        self.started = mmap.mmap(-1, len(self._functions) + 1)
+        self._started, self._returned, self._raised = (mmap.mmap(-1, len(self._functions) + 1) for _ in range(3))
         return compile(tree if self._functions else source, path, "exec", dont_inherit=True)
+
+    def running(self, number: int) -> ExitStack:
+        """Notes the start of a test, and returns the context that notes its end."""
+
+        def ended(_type: Any, error: BaseException | None, _traceback: Any) -> None:
+            is_exit = isinstance(error, SystemExit) and error.code in (None, 0)
+            is_normal = error is None or is_exit or isinstance(error, (unittest.SkipTest, GeneratorExit))
+            (self._returned if is_normal else self._raised)[number] = 1
+
+        self._started[number] = 1
+        context = ExitStack()
+        context.push(ended)
+        return context
 
     def not_run(self) -> list[str]:
         """Returns the tests that never started. Skipped ones count only if none did."""
+        skipped = self._skipped if any(self._started[:]) else set()
+        return self._names(lambda number: number in self.defined and not self._started[number], skipped)
+
+    def only_raised(self) -> list[str]:
+        """Returns the tests that ended with an exception, and never returned."""
+        return self._names(lambda number: self._raised[number] and not self._returned[number], self._expected_to_fail)
+
+    def _names(self, is_wanted: Callable[[int], Any], exempt: set[tuple[str, str]]) -> list[str]:
         names = []
-        skipped = self._skipped if any(self.started[:]) else set()
         for number, (owner, name) in enumerate(self._functions):
-            if (owner, name) in skipped:
+            if (owner, name) in exempt:
                 continue
             is_test = owner is None or owner in self._classes or (owner, name) in self._inherited
-            if is_test and number in self.defined and not self.started[number]:
+            if is_test and is_wanted(number):
                 names.append(name if owner is None else f"{owner}.{name}")
         return names
 
     def skip(self, case: unittest.TestCase) -> None:
         """Notes a test that was skipped when its turn came, as by its `setUp`."""
-        self._skipped.update((base.__name__, case._testMethodName) for base in type(case).__mro__)
+        self._skipped.update(_methods_of(case))
+
+    def expect_failure(self, case: unittest.TestCase) -> None:
+        """Notes a test that failed under `expectedFailure`."""
+        self._expected_to_fail.update(_methods_of(case))
 
     def define_class(self, new: Any) -> None:
         """Notes a test class, and the methods that it has from other classes of the script."""
@@ -75,7 +101,7 @@ class DefinedTests:
             if is_case or CLASS.match(node.name):
                 self._classes.add(node.name)
             self._instrument(node, node.name, is_certain)
-            return [node, _statement(f"define_class({node.name})", node)]
+            return [node, _statement(f"{GLOBAL}.define_class({node.name})", node)]
         if not isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
             self._instrument(node, owner, is_certain and isinstance(node, ast.With))
             return [node]
@@ -86,9 +112,15 @@ class DefinedTests:
         self._functions.append((owner, node.name))
         if is_certain:
             self.defined.add(number)
-        has_docstring = ast.get_docstring(node) is not None
-        node.body.insert(int(has_docstring), _statement(f"started[{number}] = 1", node))
-        return [node, _statement(f"defined.add({number})", node)]
+        first = int(ast.get_docstring(node) is not None)
+        block = _statement(f"with {GLOBAL}.running({number}): pass", node)
+        block.body += node.body[first:]
+        node.body[first:] = [block]
+        return [node, _statement(f"{GLOBAL}.defined.add({number})", node)]
+
+
+def _methods_of(case: unittest.TestCase) -> list[tuple[str, str]]:
+    return [(base.__name__, case._testMethodName) for base in type(case).__mro__]
 
 
 def _is_no_test(decorator: ast.expr) -> bool:
@@ -96,8 +128,8 @@ def _is_no_test(decorator: ast.expr) -> bool:
     return ast.unparse(decorator).endswith(("overload", "abstractmethod", "property", ".setter"))
 
 
-def _statement(member: str, place: ast.AST) -> ast.stmt:
-    statement = ast.parse(f"{GLOBAL}.{member}").body[0]
+def _statement(source: str, place: ast.AST) -> Any:
+    statement = ast.parse(source).body[0]
     for node in ast.walk(statement):
         ast.copy_location(node, place)
     return statement

@@ -5,7 +5,9 @@ import sys
 import threading
 import traceback
 from contextlib import suppress
+from importlib.machinery import ModuleSpec
 from pathlib import Path
+from types import ModuleType
 from typing import Any, Dict, List, Optional, Set
 
 from mvm_ci_driver import evidence, unittest_results
@@ -30,6 +32,15 @@ def syntax_problem(path: str) -> Optional[str]:
     return None
 
 
+def become_main(path: Optional[str], names: Dict[str, Any]) -> Dict[str, Any]:
+    """Sets `__main__` and `sys.argv` as `python3 SCRIPT` does. Returns the script's globals."""
+    module = sys.modules["__main__"] = ModuleType("__main__")
+    # Without a spec, multiprocessing would run the script again in each process that it spawns.
+    vars(module).update(names, __spec__=ModuleSpec("__main__", None))
+    sys.argv[:] = [path or ""]
+    return vars(module)
+
+
 def execute(path: Optional[str], names: Dict[str, Any], tests: Optional[DefinedTests] = None) -> None:
     """Runs a script with these names as its globals."""
     if path is None:
@@ -45,7 +56,7 @@ def execute(path: Optional[str], names: Dict[str, Any], tests: Optional[DefinedT
 
 def run(path: Optional[str], names: Dict[str, Any]) -> Dict[str, Any]:
     """Runs a script. Returns the exception that ended it or failed a test, or else the tests that
-    it left out.
+    it left out or that only raised.
     """
     tests = names[GLOBAL] = DefinedTests()
     failures = []
@@ -54,7 +65,7 @@ def run(path: Optional[str], names: Dict[str, Any]) -> Dict[str, Any]:
         failures.append((evidence.report(error, explained(error, names), place_of(error)), evidence.clock()))
 
     try:
-        with unittest_results.watched(fail, tests.skip):
+        with unittest_results.watched(fail, tests.skip, tests.expect_failure):
             execute(path, names, tests)
     except BaseException as error:
         if not (isinstance(error, SystemExit) and error.code in (None, 0)):
@@ -63,7 +74,7 @@ def run(path: Optional[str], names: Dict[str, Any]) -> Dict[str, Any]:
         first, since = failures[0]
         first["age_ms"] += max(0, round((evidence.clock() - since) * 1000))
         return {"exception": first}
-    return {"tests_not_run": tests.not_run()}
+    return {"tests_not_run": tests.not_run(), "tests_raised": tests.only_raised()}
 
 
 def explained(error: BaseException, names: Dict[str, Any]) -> str:
@@ -81,19 +92,24 @@ def place_of(error: BaseException) -> str:
     return f"{type(error).__name__} at {', '.join(dict.fromkeys(lines))}"
 
 
-def tell_of_threads(log: Logger) -> None:
+def tell_of_threads(log: Logger) -> List[str]:
     """Reports errors that end a thread of the script like the script's own; they do not end the
-    script.
+    script. Returns a list that gains one summary for each place of an error.
     """
+    summaries: List[str] = []
 
     def ended(thread: threading.ExceptHookArgs) -> None:
         if thread.exc_value is not None and not isinstance(thread.exc_value, SystemExit):
             name = thread.thread.name if thread.thread is not None else "a thread"
+            summary = f"a thread of the script ended with {place_of(thread.exc_value)}".removesuffix(" at ")
+            if summary not in summaries:
+                summaries.append(summary)
             # Logging fails after the script has ended, when its machines are gone too.
             with suppress(MachineError):
                 log.warning(f"{name} ended with an error, and the script continues:\n{told(thread.exc_value)}")
 
     threading.excepthook = ended
+    return summaries
 
 
 def told(error: BaseException) -> str:

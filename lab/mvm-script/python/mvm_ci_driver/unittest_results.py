@@ -8,13 +8,16 @@ from unittest import TestCase, TestResult
 
 
 @contextmanager
-def watched(fail: Callable[[BaseException], None], skip: Callable[[TestCase], None]) -> Iterator[None]:
-    """Reports the failures and skips that any `TestResult` records meanwhile."""
+def watched(
+    fail: Callable[[BaseException], None], skip: Callable[[TestCase], None], expect: Callable[[TestCase], None]
+) -> Iterator[None]:
+    """Reports the failures, skips and expected failures that any `TestResult` records meanwhile."""
     listeners: dict[str, Callable[..., Any]] = {
         "addError": lambda test, err: fail(err[1]),
         "addFailure": lambda test, err: fail(err[1]),
         "addSubTest": lambda test, subtest, err: err and fail(err[1]),
         "addUnexpectedSuccess": lambda test: fail(AssertionError(f"{test} was expected to fail")),
+        "addExpectedFailure": lambda test, err: expect(test),
         "addSkip": lambda test, reason: isinstance(test, TestCase) and skip(test),
     }
     originals = {name: getattr(TestResult, name) for name in listeners}

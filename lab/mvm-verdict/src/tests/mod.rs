@@ -67,6 +67,24 @@ fn a_crash_in_a_script_is_a_remark_unless_it_is_denied() {
 }
 
 #[test]
+fn a_denied_exit_denies_a_crash_in_a_script_unless_that_has_a_rule() {
+    let crash = [seen(Code::Crash, 1).within(Context::Script)];
+    let deny = (Level::Deny, Code::Exit, None);
+    assert_eq!(verdict(&crash, &[deny]), Failed);
+    for code in [Code::Crash, Code::Exit] {
+        for (name, expected) in [("db1", Passed), ("db2", Failed)] {
+            assert_eq!(
+                verdict(&crash, &[deny, (Level::Allow, code, Some(name))]),
+                expected
+            );
+        }
+    }
+    let mut of_workload = policy(&[deny]);
+    of_workload.rules[0].is_of_workload = true;
+    assert_eq!(of_workload.level(&crash[0]), Level::Default);
+}
+
+#[test]
 fn the_narrowest_rule_applies() {
     let exit = [seen(Code::Exit, 1).about("store.service")];
     let names = [Some("store"), Some("db1"), Some("db"), None];
