@@ -244,7 +244,7 @@ impl PropertyLog {
     }
 
     /// Notes that the lab is about to end a process, which may be within a message.
-    pub(crate) fn note_kill(&self, machine: &str) {
+    pub fn note_kill(&self, machine: &str) {
         self.0
             .state
             .lock()

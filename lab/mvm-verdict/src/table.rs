@@ -115,7 +115,7 @@ codes! {
          happened."
         "Follow the message."
     TestNotRun "test-not-run" Unknown []
-        "A test that a script defines, or a test command, never ran."
+        "A test that a script defines, or a test command, never ran to its end."
         "Call it or remove it."
     WorkloadNotRun "workload-not-run" Unknown []
         "The test has a workload, and did not run it to a verdict."

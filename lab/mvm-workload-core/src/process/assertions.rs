@@ -85,10 +85,11 @@ impl Drop for AssertionFiles {
 }
 
 impl Reader {
-    /// Reads the rest, so that a message that the process left unfinished counts as unreadable.
+    /// Reads the rest, including a message that the end of the process has cut off.
     fn finish(&mut self) {
         self.read();
         if let Some((log, source)) = &self.destination {
+            log.note_kill(source);
             for message in self
                 .files
                 .iter_mut()
