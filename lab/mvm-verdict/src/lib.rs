@@ -24,5 +24,5 @@ pub use self::{
     row::Effect,
     table::Code,
     text::MANUAL_PAGE,
-    verdict::{EXIT_CODES, Verdict},
+    verdict::{EXIT_CODES, Verdict, worst},
 };

@@ -41,18 +41,6 @@ pub const EXIT_CODES: &[(u8, &str)] = &[
 ];
 
 impl Verdict {
-    /// Returns the verdict of several tests together, or a pass if there are none.
-    pub fn worst(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
-        let worst = verdicts.into_iter().max_by_key(|verdict| match verdict {
-            Verdict::Passed => 0,
-            Verdict::Unfit => 1,
-            Verdict::Unknown => 2,
-            Verdict::Failed => 3,
-            Verdict::Interrupted => 4,
-        });
-        worst.unwrap_or(Verdict::Passed)
-    }
-
     /// Returns the exit code, one of [`EXIT_CODES`].
     pub fn exit_code(self) -> u8 {
         match self {
@@ -74,6 +62,18 @@ impl Verdict {
             Verdict::Interrupted => "interrupted",
         }
     }
+}
+
+/// Returns the verdict of several tests together, or a pass if there are none.
+pub fn worst(verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
+    let worst = verdicts.into_iter().max_by_key(|verdict| match verdict {
+        Verdict::Passed => 0,
+        Verdict::Unfit => 1,
+        Verdict::Unknown => 2,
+        Verdict::Failed => 3,
+        Verdict::Interrupted => 4,
+    });
+    worst.unwrap_or(Verdict::Passed)
 }
 
 #[cfg(test)]

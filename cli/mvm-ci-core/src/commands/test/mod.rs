@@ -120,7 +120,7 @@ pub(super) async fn test(arguments: &TestArgs) -> CommandResult<ExitCode> {
         // Only a signal keeps runs from being started.
         return Ok(ExitCode::from(Verdict::Interrupted.exit_code()));
     }
-    let verdict = Verdict::worst(done.iter().map(RunResult::verdict));
+    let verdict = mvm_verdict::worst(done.iter().map(RunResult::verdict));
     let worst = done.iter().rfind(|done| done.verdict() == verdict);
     Ok(ExitCode::from(worst.map_or(0, RunResult::exit_code)))
 }
@@ -312,7 +312,7 @@ fn summarize(arguments: &TestArgs, done: &[RunResult], planned: usize) -> Comman
     let mut lines = String::from("\n");
     let mut sorted: Vec<&RunResult> = done.iter().collect();
     sorted.sort_by(|one, other| {
-        let worst = Verdict::worst([one.verdict(), other.verdict()]);
+        let worst = mvm_verdict::worst([one.verdict(), other.verdict()]);
         (one.verdict() == worst).cmp(&(other.verdict() == worst))
     });
     for done in sorted {
