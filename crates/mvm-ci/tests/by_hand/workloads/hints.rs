@@ -63,11 +63,13 @@ for line in sys.stdin:
 
 /// A queue or streams in a file. With `LOSSY`, the queue drops every tenth element.
 const COLLECTIONS: &str = r#"
-import dbm.dumb, json, shelve, sys
+import fcntl, json, os, sys
 for line in sys.stdin:
     call, answer = json.loads(line), {"type": "ok"}
     f, value = call["f"], call["value"]
-    with shelve.Shelf(dbm.dumb.open("data"), writeback=True) as data:
+    with open("lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        data = json.load(open("data")) if os.path.exists("data") else {}
         items = data.setdefault(str(call["key"]), [])
         if f in ("enqueue", "send") and not (LOSSY and value % 10 == 0):
             answer["value"] = len(items)
@@ -84,6 +86,9 @@ for line in sys.stdin:
             start = max(value["from"], min(3, len(items)))
             gap = [{"gap": start}] * (start > value["from"])
             answer["value"] = gap + list(enumerate(items))[start:]
+        with open("next", "w") as file:
+            json.dump(data, file)
+        os.replace("next", "data")
     print(json.dumps(answer), flush=True)
 "#;
 

@@ -58,8 +58,8 @@ impl FaultInjector<'_> {
         join_all(waits).await;
     }
 
-    /// Returns those of `ports` whose service has exited, each with whether it has failed. Units are
-    /// no services, and that of a container lasts while its policy restarts it.
+    /// Returns those of `ports` whose service has exited, each with whether it has failed. Units
+    /// are no services, and that of a container lasts while its policy restarts it.
     async fn exited_ports(&self, machine: &str, ports: &[u16]) -> Vec<(u16, bool)> {
         let (services, machine) = (self.services(machine), self.run.machine(machine));
         let mut exited = Vec::new();
