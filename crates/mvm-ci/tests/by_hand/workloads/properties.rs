@@ -58,7 +58,7 @@ fn a_violation_ends_the_start() {
 #[test]
 fn a_pass_mentions_an_unfinished_message() {
     let test = with_client(
-        r#"if count == 1: open(os.environ['ANTITHESIS_SDK_LOCAL_OUTPUT'], 'a').write('{"antithesis_assert":{')"#,
+        r#"if count == 1 and 'begun' not in dir(): begun = open(os.environ['ANTITHESIS_SDK_LOCAL_OUTPUT'], 'a').write('{"antithesis_assert":{')"#,
     );
     for command in ["test .", "test . --for 1s"] {
         test.expect(command, 0, "; an SDK message was cut off");
