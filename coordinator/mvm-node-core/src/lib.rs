@@ -43,14 +43,14 @@ pub mod metrics;
 mod notify;
 mod protocol;
 mod reload;
-pub mod repository;
+
 mod request;
 pub mod restore;
 mod serve;
 pub mod store;
-mod suggestion;
 pub mod tls;
 pub mod worker;
 
-pub use self::repository::TASK_KIND;
+pub use mvm_push::{TASK_KIND, repository};
+
 pub use self::serve::{Reload, ServeError, serve};

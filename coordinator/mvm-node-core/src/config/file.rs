@@ -13,7 +13,7 @@ use toml::{
 };
 
 use super::{ConfigError, Settings, credentials::DIRECTORY_VARIABLE};
-use crate::suggestion::nearest;
+use mvm_push::nearest;
 
 /// The keys of the file.
 pub(super) const KEYS: [&str; 36] = [

@@ -4,7 +4,7 @@
 use std::{ffi::OsString, fmt};
 
 use super::{ENV_PREFIX, file::KEYS};
-use crate::suggestion::nearest;
+use mvm_push::nearest;
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.

@@ -139,7 +139,7 @@ impl PlannedJob {
     }
 
     /// Returns its needs, and those of each needed job for which `follows` is true.
-    pub(crate) fn needs_through(
+    pub fn needs_through(
         &self,
         plan: &[Self],
         follows: impl Fn(&Self) -> bool,
@@ -170,7 +170,7 @@ impl PlannedJob {
 
     /// Returns the job with the current content of its secrets. `inputs` are the jobs of `needs`.
     /// The caller adds the dependencies and the keys of the queue.
-    pub(crate) fn spec(&self, push_id: &JobId, inputs: Vec<JobId>) -> Result<JobSpec, String> {
+    pub fn spec(&self, push_id: &JobId, inputs: Vec<JobId>) -> Result<JobSpec, String> {
         let (_, permit) = self.admitted()?;
         self.spec_with(push_id, inputs, read_secrets(&permit.secrets)?)
     }
@@ -213,7 +213,7 @@ impl PlannedJob {
 
     /// Returns a job to store as cancelled in its place. It has only the definition's name, and
     /// cannot succeed.
-    pub(crate) fn placeholder(&self, push_id: &JobId) -> JobSpec {
+    pub fn placeholder(&self, push_id: &JobId) -> JobSpec {
         let has_push_id = self.permit.as_ref().is_none_or(|it| it.has_push_id);
         let payload = MachineJob {
             name: Some(self.name.clone()),

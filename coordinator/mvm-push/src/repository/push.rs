@@ -12,32 +12,32 @@ const LINE_CHARACTERS_MAX: usize = 200;
 
 /// A new commit of a branch, of a tag, or of a fork's pull request.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Push {
+pub struct Push {
     /// As configured; never a URL from the webhook.
-    pub(crate) repository: RepositoryUrl,
+    pub repository: RepositoryUrl,
     /// [`super::NO_COMMIT`] if the ref was deleted, or the pull request closed.
-    pub(crate) revision: String,
+    pub revision: String,
     /// The commit that it replaces, if the forge reports that.
-    pub(crate) before: Option<String>,
+    pub before: Option<String>,
     /// The time of a pull request's last change, on the forge's clock.
-    pub(crate) updated_ms: Option<i64>,
+    pub updated_ms: Option<i64>,
     /// The name of the branch or the tag, or `pull/NUMBER` for a fork.
-    pub(crate) branch: String,
-    pub(crate) fork: bool,
+    pub branch: String,
+    pub fork: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) tag: bool,
+    pub tag: bool,
     /// The first line of the commit's message, or the title of a pull request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) message: Option<String>,
+    pub message: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) author: Option<String>,
+    pub author: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) pull_request: Option<u64>,
+    pub pull_request: Option<u64>,
 }
 
 impl Push {
     /// Returns a push to a branch, of which nothing else is known.
-    pub(crate) const fn new(repository: RepositoryUrl, branch: String, revision: String) -> Self {
+    pub const fn new(repository: RepositoryUrl, branch: String, revision: String) -> Self {
         Self {
             repository,
             revision,
@@ -53,14 +53,14 @@ impl Push {
     }
 
     /// Takes the message and the author from a commit in a webhook or in a forge's API.
-    pub(crate) fn with_commit(self, commit: &Value) -> Self {
+    pub fn with_commit(self, commit: &Value) -> Self {
         let author = commit["author"]["name"]
             .as_str()
             .or(commit["author_name"].as_str());
         self.described(commit["message"].as_str(), author)
     }
 
-    pub(crate) fn described(self, message: Option<&str>, author: Option<&str>) -> Self {
+    pub fn described(self, message: Option<&str>, author: Option<&str>) -> Self {
         Self {
             message: message.and_then(first_line),
             author: author.and_then(first_line),

@@ -26,10 +26,10 @@ use std::{
 
 use mvm_job_core::{Machines, RepositoryUrl, Source, read_secret};
 use mvm_text::quoted;
-use reqwest::Url;
+use url::Url;
 use serde::Deserialize;
 
-pub(crate) use self::push::Push;
+pub use self::push::Push;
 pub use self::push::TASK_KIND;
 pub use self::{
     file::{JOBS_FILE_BYTES_MAX, JobsFile},
@@ -43,14 +43,14 @@ use self::{
 };
 
 /// Git's commit id for a ref that does not exist.
-pub(crate) const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
-pub(crate) const BRANCH_BYTES_MAX: usize = 1024;
+pub const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
+pub const BRANCH_BYTES_MAX: usize = 1024;
 const POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The software of a forge.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Forge {
+pub enum Forge {
     GitHub,
     #[serde(alias = "forgejo")]
     Gitea,
@@ -77,7 +77,7 @@ pub struct RepositorySettings {
 
 impl RepositorySettings {
     /// Returns the paths of its secrets, except for those of its jobs.
-    pub(crate) fn secret_files_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+    pub fn secret_files_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let granted = self
             .grants
             .iter_mut()
@@ -86,7 +86,7 @@ impl RepositorySettings {
     }
 
     /// Returns the paths of its jobs' secrets.
-    pub(crate) fn job_secrets_mut(&mut self) -> impl Iterator<Item = &mut String> {
+    pub fn job_secrets_mut(&mut self) -> impl Iterator<Item = &mut String> {
         let tables = self
             .jobs
             .iter_mut()
@@ -101,28 +101,28 @@ impl RepositorySettings {
 /// A repository whose pushes run jobs.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Repository {
-    pub(crate) url: RepositoryUrl,
-    pub(crate) forge: Forge,
+    pub url: RepositoryUrl,
+    pub forge: Forge,
     /// The forge's home page, without a final slash.
-    pub(crate) forge_url: String,
+    pub forge_url: String,
     /// The root of the forge's API, without a final slash.
     api_url: String,
     /// Zero if the forge is not polled.
-    pub(crate) poll_interval: Duration,
+    pub poll_interval: Duration,
     /// `OWNER/NAME`, with subgroups on GitLab.
-    pub(crate) path: String,
+    pub path: String,
     /// The cluster's pages, without a final slash.
-    pub(crate) public_url: String,
-    pub(crate) webhook_secret_file: PathBuf,
-    pub(crate) token_file: PathBuf,
+    pub public_url: String,
+    pub webhook_secret_file: PathBuf,
+    pub token_file: PathBuf,
     /// The job file's path in each commit, which also names the status of its errors.
-    pub(crate) jobs_file: Option<String>,
+    pub jobs_file: Option<String>,
     policy: Policy,
 }
 
 impl Repository {
     /// Checks the tables of a configuration, and that their files can be read.
-    pub(crate) fn all(
+    pub fn all(
         settings: Vec<RepositorySettings>,
         public_url: Option<&str>,
     ) -> Result<Vec<Self>, String> {
@@ -191,7 +191,7 @@ impl Repository {
 
     /// Returns a warning for each job that a host with these settings and labels cannot run.
     /// Another host may be able to.
-    pub(crate) fn warnings(&self, machines: &Machines, labels: &[String]) -> Vec<String> {
+    pub fn warnings(&self, machines: &Machines, labels: &[String]) -> Vec<String> {
         let check = |job: &JobSettings| {
             let payload = job.payload(&Commit {
                 repository: self.url.clone(),
@@ -223,7 +223,7 @@ impl Repository {
         self.policy.jobs.iter().filter_map(warning).collect()
     }
 
-    pub(crate) fn find<'a>(all: &'a [Self], url: &RepositoryUrl) -> Result<&'a Self, String> {
+    pub fn find<'a>(all: &'a [Self], url: &RepositoryUrl) -> Result<&'a Self, String> {
         let found = all
             .iter()
             .find(|repository| repository.url.identity() == url.identity());
@@ -233,7 +233,7 @@ impl Repository {
     }
 
     /// Lets the node's own worker fetch it.
-    pub(crate) fn source(&self) -> Source {
+    pub fn source(&self) -> Source {
         Source {
             url: self.url.clone(),
             user: None,
@@ -242,7 +242,7 @@ impl Repository {
     }
 
     /// Returns the repository's address in the forge's API.
-    pub(crate) fn project_url(&self) -> String {
+    pub fn project_url(&self) -> String {
         let Self { api_url, path, .. } = self;
         match self.forge {
             Forge::GitHub | Forge::Gitea => format!("{api_url}/repos/{path}"),
@@ -251,7 +251,7 @@ impl Repository {
     }
 
     /// Returns the labels of each job, for branches and for forks.
-    pub(crate) fn label_sets(&self) -> impl Iterator<Item = BTreeSet<String>> {
+    pub fn label_sets(&self) -> impl Iterator<Item = BTreeSet<String>> {
         self.policy
             .jobs
             .iter()
@@ -259,19 +259,19 @@ impl Repository {
     }
 
     /// Returns false if the push has no jobs, whatever its commit contains.
-    pub(crate) fn may_have_jobs(&self, push: &Push) -> bool {
+    pub fn may_have_jobs(&self, push: &Push) -> bool {
         let reference = Ref::of(push);
         self.jobs_file.is_some() || self.policy.jobs.iter().any(|job| job.runs_for(&reference))
     }
 
     /// Returns whether any tag may have jobs.
-    pub(crate) fn uses_tags(&self) -> bool {
+    pub fn uses_tags(&self) -> bool {
         self.jobs_file.is_some() || self.policy.jobs.iter().any(|job| job.tags.is_some())
     }
 
     /// Returns the jobs of a push, each after those that it needs. `file` is the commit's job file,
     /// if it has one. An unusable file becomes one refused job with the file's name.
-    pub(crate) fn plan(&self, push: &Push, file: Option<&[u8]>) -> Vec<PlannedJob> {
+    pub fn plan(&self, push: &Push, file: Option<&[u8]>) -> Vec<PlannedJob> {
         let commit = Commit::of(push);
         let mut jobs = self.policy.plan(&commit);
         let Some(name) = &self.jobs_file else {
@@ -295,12 +295,12 @@ impl Repository {
 
 /// The error names the key and not the file, in whose place the secret itself may have been
 /// written.
-pub(crate) fn secret(key: &str, file: &Path) -> Result<String, String> {
+pub fn secret(key: &str, file: &Path) -> Result<String, String> {
     read_secret(file).map_err(|error| format!("could not read the file that {key} names: {error}"))
 }
 
 /// Returns whether a text is a SHA-1 commit id.
-pub(crate) fn is_commit(text: &str) -> bool {
+pub fn is_commit(text: &str) -> bool {
     text.len() == NO_COMMIT.len() && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
