@@ -16,6 +16,7 @@ mod tests;
 
 pub use self::{
     host::{Machines, Size, Source},
+    order::may_be_violation,
     payload::{
         Checkout, KIND, MachineJob, Network, SIZE_PREFIX, Shard, TIME_LIMIT_MS, read_secret,
         script_command, size_label,

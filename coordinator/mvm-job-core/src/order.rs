@@ -137,3 +137,14 @@ pub enum Ending {
     /// The host, the lab or a server had trouble, which says nothing about the job.
     Lost(String),
 }
+
+/// Whether the error of a shard's failed attempt may stand for a violation, which no later attempt
+/// may erase. The exit codes 3 (unknown) and 4 (environment) and a kill for lack of memory do not.
+pub fn may_be_violation(error: &str) -> bool {
+    let status = error.split_once(';').map_or(error, |(status, _)| status);
+    match status.rsplit_once(' ') {
+        Some(("exit code", code)) => !matches!(code, "3" | "4" | "137"),
+        Some(("killed by signal", signal)) => signal != "9",
+        _ => false,
+    }
+}

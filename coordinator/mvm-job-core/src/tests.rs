@@ -202,3 +202,19 @@ fn artifacts_and_caches_are_removed_by_age_and_size() {
     };
     assert_eq!(left(small), [false, false, true, false, true, false]);
 }
+
+#[test]
+fn only_known_trouble_rules_out_a_violation() {
+    let memory = "; the machine may have run out of its 512 MiB of memory";
+    for (error, expected) in [
+        ("exit code 1", true),
+        ("exit code 34", true),
+        (&format!("killed by signal 6{memory}"), true),
+        ("exit code 3", false),
+        ("exit code 4", false),
+        (&format!("exit code 137{memory}"), false),
+        (&format!("killed by signal 9{memory}"), false),
+    ] {
+        assert_eq!(crate::may_be_violation(error), expected, "{error}");
+    }
+}
