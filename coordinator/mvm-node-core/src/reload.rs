@@ -51,8 +51,8 @@ impl<T: Clone> Live<T> {
 /// How often files are looked at.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// What changes when a file is written, replaced or removed.
-pub(crate) type Stamp = Option<(u64, u64, i64, i64)>;
+/// What changes when a file is written, replaced or removed. Unlike mtime, ctime cannot be kept.
+pub(crate) type Stamp = Option<(u64, u64, u64, i64, i64)>;
 
 /// The files as they were when somebody last looked.
 #[derive(Debug)]
@@ -68,14 +68,10 @@ impl Watch {
         Self { files, seen }
     }
 
-    /// Waits for the next change; may be dropped.
-    pub(crate) async fn change(&mut self) {
-        loop {
-            tokio::time::sleep(PERIOD).await;
-            if self.changed() {
-                return;
-            }
-        }
+    /// Waits for one period, and returns whether a file has changed. Cancel safe.
+    pub(crate) async fn poll(&mut self) -> bool {
+        tokio::time::sleep(PERIOD).await;
+        self.changed()
     }
 
     fn changed(&mut self) -> bool {
@@ -93,10 +89,11 @@ fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
 pub(crate) fn stamp(file: &Path) -> Stamp {
     let metadata = file.metadata().ok()?;
     Some((
+        metadata.dev(),
         metadata.ino(),
         metadata.size(),
-        metadata.mtime(),
-        metadata.mtime_nsec(),
+        metadata.ctime(),
+        metadata.ctime_nsec(),
     ))
 }
 

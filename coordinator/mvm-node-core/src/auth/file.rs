@@ -139,13 +139,23 @@ pub fn append_entry(path: &Path, entry: &str) -> Result<(), TokenFileError> {
     let gap = if before.is_empty() { "" } else { "\n" };
     let after = format!("{before}{gap}{entry}");
     parse(&after).map_err(malformed(path))?;
-    replace(path, &after).map_err(unwritable(path))
+    replace(&target(path), &after).map_err(unwritable(path))
+}
+
+/// Follows links, also to a file that does not exist yet. Replacing a link would cut its readers
+/// off from later revocations.
+fn target(path: &Path) -> PathBuf {
+    /// The limit of Linux.
+    const LINKS_MAX: usize = 40;
+    (0..LINKS_MAX).fold(path.to_owned(), |path, _| match path.read_link() {
+        Ok(next) => path.with_file_name(next),
+        Err(_) => path,
+    })
 }
 
 /// Removes a token from a file, and keeps the other lines. Returns whether the file had the name.
 pub fn revoke(path: &Path, name: &str) -> Result<bool, TokenFileError> {
-    // Replacing a link would leave the token in the file that the node may read.
-    let target = path.canonicalize().map_err(unreadable(path))?;
+    let target = target(path);
     let (_lock, mut text) = read_locked(&target).map_err(unreadable(path))?;
     let mut grants = parse(&text).map_err(malformed(path))?;
     let Some(index) = grants.iter().position(|grant| grant.name == name) else {
@@ -315,6 +325,18 @@ mod tests {
             created_at: Timestamp::UNIX_EPOCH,
             expires_at: Some(Timestamp::from_second(90).unwrap()),
         }
+    }
+
+    #[test]
+    fn a_token_is_added_behind_links() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        std::os::unix::fs::symlink("inner", path("outer")).unwrap();
+        std::os::unix::fs::symlink(path("shared"), path("inner")).unwrap();
+        for name in ["one", "two"] {
+            append_entry(&path("outer"), &new_grant(name).entry()).unwrap();
+        }
+        assert_eq!(read_grants(&path("shared")).unwrap().len(), 2);
     }
 
     #[test]

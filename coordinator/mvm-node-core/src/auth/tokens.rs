@@ -4,11 +4,15 @@ use std::{
     collections::BTreeSet,
     panic::{RefUnwindSafe, UnwindSafe},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use mvm_queue_core::UnixMillis;
 use parking_lot::{Mutex, RwLock};
+use serde_json::json;
 
 use super::{
     Scope, Token, TokenFileError, TokenHash,
@@ -28,6 +32,7 @@ pub struct Identity {
     scopes: Vec<Scope>,
     /// The labels that its worker may offer; any, if nothing.
     pub(crate) labels: Option<BTreeSet<String>>,
+    pub(super) hash: TokenHash,
 }
 
 impl Identity {
@@ -61,6 +66,7 @@ struct State {
     /// The file's state at the last unknown token. Each update holds this lock, so that an older
     /// read cannot bring a revoked token back.
     checked: Mutex<Stamp>,
+    is_stale: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -104,6 +110,7 @@ impl Tokens {
         Ok(Self(State {
             known: RwLock::new(Known::read(source)?),
             checked: Mutex::default(),
+            is_stale: AtomicBool::new(false),
         }))
     }
 
@@ -122,10 +129,39 @@ impl Tokens {
         self.are_local().then_some(local::REMEDY)
     }
 
+    /// Whether the last reload failed, so that earlier tokens are in effect.
+    pub(crate) fn are_stale(&self) -> bool {
+        self.0.is_stale.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of the tokens in effect, and a hash of their permissions. It is public.
+    pub(crate) fn digest(&self) -> String {
+        let known = self.known();
+        match known.source {
+            Source::None => return "none".into(),
+            // A hash of this token would let a reader test guesses of `secret_store`.
+            Source::Local(_) => return "local".into(),
+            Source::File(_) => {}
+        }
+        let entries = BTreeSet::from_iter(known.grants.iter().map(|grant| {
+            let scopes = Scope::ALL.map(|scope| grant.scopes.contains(&scope));
+            json!([
+                grant.hash.to_string(),
+                scopes,
+                grant.labels,
+                grant.expires_at
+            ])
+            .to_string()
+        }));
+        let hash = blake3::hash(String::from_iter(entries).as_bytes()).to_hex();
+        format!("{} ({hash:.12})", known.grants.len())
+    }
+
     /// Reads the file again. With an error the tokens stay as they were.
     pub fn reload(&self) -> Result<usize, TokenFileError> {
         let _updating = self.0.checked.lock();
-        let known = Known::read(self.known().source.clone())?;
+        let known = Known::read(self.known().source.clone())
+            .inspect_err(|_| self.0.is_stale.store(true, Ordering::Relaxed))?;
         let count = known.grants.len();
         self.set(known);
         Ok(count)
@@ -156,6 +192,7 @@ impl Tokens {
 
     fn set(&self, known: Arc<Known>) {
         *self.0.known.write() = known;
+        self.0.is_stale.store(false, Ordering::Relaxed);
     }
 
     /// Tells whose token this is. A token that was just added to the file is found too.
@@ -170,7 +207,7 @@ impl Tokens {
         }
     }
 
-    fn look_up(&self, hash: TokenHash, now: UnixMillis) -> Result<Identity, Denied> {
+    pub(super) fn look_up(&self, hash: TokenHash, now: UnixMillis) -> Result<Identity, Denied> {
         let known = self.known();
         // All are compared, so that the time does not tell which one it was.
         let found = known.grants.iter().fold(None, |found, grant| {
@@ -188,6 +225,7 @@ impl Tokens {
             name: grant.name.clone(),
             scopes: grant.scopes.clone(),
             labels: grant.labels.clone(),
+            hash,
         })
     }
 }

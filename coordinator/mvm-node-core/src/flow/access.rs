@@ -12,7 +12,7 @@ use axum::{
 use serde_json::json;
 
 use crate::{
-    auth::{Scope, Tokens},
+    auth::{Admission, Identity, Scope, Tokens},
     id,
 };
 
@@ -27,20 +27,32 @@ async fn admit(State(tokens): State<Arc<Tokens>>, request: Request, next: Next) 
         "/version" => !tokens.are_local(),
         _ => false,
     };
-    if is_open || !tokens.are_required() {
+    if is_open {
         return next.run(request).await;
     }
     let needed = match *request.method() {
         Method::GET | Method::HEAD => Scope::Read,
         _ => Scope::Submit,
     };
-    match check(&tokens, request.headers(), needed) {
-        Ok(()) => next.run(request).await,
+    let response = async {
+        let identity = tokens
+            .are_required()
+            .then(|| check(&tokens, request.headers(), needed));
+        let admission = Admission::new(tokens, identity.transpose()?, needed);
+        let response = admission.run(next.run(request)).await;
+        response.map_err(|end| (StatusCode::UNAUTHORIZED, end.to_string()))
+    };
+    match response.await {
+        Ok(response) => response,
         Err((status, error)) => (status, Json(json!({ "error": error }))).into_response(),
     }
 }
 
-fn check(tokens: &Tokens, headers: &HeaderMap, needed: Scope) -> Result<(), (StatusCode, String)> {
+fn check(
+    tokens: &Tokens,
+    headers: &HeaderMap,
+    needed: Scope,
+) -> Result<Identity, (StatusCode, String)> {
     let unauthorized = |error: &str| match tokens.local_remedy() {
         Some(remedy) => (StatusCode::UNAUTHORIZED, format!("{error}; {remedy}")),
         None => (StatusCode::UNAUTHORIZED, error.to_owned()),
@@ -57,7 +69,7 @@ fn check(tokens: &Tokens, headers: &HeaderMap, needed: Scope) -> Result<(), (Sta
         .identify(token.trim(), id::now())
         .map_err(|denied| unauthorized(&denied.to_string()))?;
     if identity.may(needed) {
-        Ok(())
+        Ok(identity)
     } else {
         let error = format!("the token {} lacks the scope {needed}", identity.name);
         Err((StatusCode::FORBIDDEN, error))

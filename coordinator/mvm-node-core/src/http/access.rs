@@ -22,7 +22,7 @@ use super::{
     routes,
 };
 use crate::{
-    auth::{Identity, Scope, Tokens},
+    auth::{Admission, Identity, Scope, Tokens},
     id,
     store::Store,
 };
@@ -49,17 +49,30 @@ impl Guard {
 
 /// Lets a request pass to its handler, or answers it.
 pub(super) async fn admit<S: Store>(app: &App<S>, request: Request, next: Next) -> Response {
-    match check(app, &request) {
-        Err(problem) => login::refuse(&app.guard, &request, problem),
-        Ok(None) => next.run(request).await,
-        Ok(Some(identity)) => {
-            let span = tracing::info_span!("client", token = identity.name);
-            match as_identity(app, identity, request).await {
-                Ok(request) => next.run(request).instrument(span).await,
-                Err(problem) => problem.into_response(),
-            }
+    let path = request.extensions().get::<MatchedPath>();
+    let route =
+        path.and_then(|path| Some((path.as_str(), needed(request.method(), path.as_str())?)));
+    let identity = match check(app, &request, route) {
+        Ok(identity) => identity,
+        Err(problem) => return login::refuse(&app.guard, &request, problem),
+    };
+    let (Some(tokens), Some((_, scope))) = (&app.guard.tokens, route) else {
+        return next.run(request).await;
+    };
+    let admission = Admission::new(Arc::clone(tokens), identity.clone(), scope);
+    let handler = async {
+        let Some(identity) = identity else {
+            return next.run(request).await;
+        };
+        let span = tracing::info_span!("client", token = identity.name);
+        match as_identity(app, identity, request).await {
+            Ok(request) => next.run(request).instrument(span).await,
+            Err(problem) => problem.into_response(),
         }
-    }
+    };
+    let response = admission.run(handler).await;
+    response
+        .unwrap_or_else(|end| unauthorized(tokens, end.to_string(), INVALID_TOKEN).into_response())
 }
 
 /// Checks the job that a worker's request names, and tells the handler who asks.
@@ -80,20 +93,19 @@ async fn as_identity<S: Store>(
     Ok(request)
 }
 
-/// Returns who sent the request, where it matters.
-fn check<S: Store>(app: &App<S>, request: &Request) -> Result<Option<Identity>, Problem> {
-    let path = request.extensions().get::<MatchedPath>();
-    let path = path.map(MatchedPath::as_str);
+/// Returns who sent the request, where it matters. `route` is its path and scope, if it needs one.
+fn check<S: Store>(
+    app: &App<S>,
+    request: &Request,
+    route: Option<(&str, Scope)>,
+) -> Result<Option<Identity>, Problem> {
     if let Some(rate) = &app.guard.rate
         && let Some(ConnectInfo(client)) = request.extensions().get::<ConnectInfo<SocketAddr>>()
     {
         let taken = rate.take(client.ip(), Instant::now());
         taken.map_err(too_many)?;
     }
-    let (Some(tokens), Some(path)) = (app.guard.required_tokens(), path) else {
-        return Ok(None);
-    };
-    let Some(scope) = needed(request.method(), path) else {
+    let (Some(tokens), Some((path, scope))) = (app.guard.required_tokens(), route) else {
         return Ok(None);
     };
     let session = session_token(app, request, path, scope)?;

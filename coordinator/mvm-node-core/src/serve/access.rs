@@ -25,6 +25,8 @@ pub(super) struct AccessControl {
     pub(super) names: Option<Names>,
     rate: RateLimiter,
     watch: Watch,
+    /// Whether the last read of the certificates failed.
+    has_stale_certificates: bool,
 }
 
 impl AccessControl {
@@ -62,6 +64,7 @@ impl AccessControl {
             names,
             rate: RateLimiter::changing(access.rate_limit_per_s),
             watch,
+            has_stale_certificates: false,
         })
     }
 
@@ -73,33 +76,34 @@ impl AccessControl {
         }
     }
 
-    /// Waits until a file changes, and reads all of them again. Returns whether all were valid.
-    /// Cancel safe.
+    /// Waits a moment, and reads the files if one has changed or their last read failed. Returns
+    /// whether all are valid. A failure is logged once for each change. Cancel safe.
     pub(super) async fn follow_files(&mut self) -> bool {
-        self.watch.change().await;
-        let mut are_valid = true;
-        if self.tokens.are_required() {
+        let is_changed = self.watch.poll().await;
+        if self.tokens.are_required() && (is_changed || self.tokens.are_stale()) {
             match self.tokens.reload() {
                 Ok(count) => tracing::info!(count, "reloaded the tokens"),
-                Err(error) => {
+                Err(error) if is_changed => {
                     tracing::error!(%error, "could not reload the tokens; the previous ones stay in use");
-                    are_valid = false;
                 }
+                Err(_) => {}
             }
         }
-        let mut servers = [&self.server, &self.nodes].into_iter().flatten();
-        let shown = servers.try_for_each(|server| server.reload());
-        let client = self.client.as_ref();
-        let trusted = client.map_or(Ok(()), |client| client.reload());
-        match shown.and(trusted) {
-            Ok(()) if self.server.is_some() => tracing::info!("reloaded the certificates"),
-            Ok(()) => {}
-            Err(error) => {
-                tracing::error!(%error, "could not reload the certificates; the previous ones stay in use");
-                are_valid = false;
+        if is_changed || self.has_stale_certificates {
+            let mut servers = [&self.server, &self.nodes].into_iter().flatten();
+            let shown = servers.try_for_each(|server| server.reload());
+            let client = self.client.as_ref();
+            let loaded = shown.and(client.map_or(Ok(()), |client| client.reload()));
+            self.has_stale_certificates = loaded.is_err();
+            match loaded {
+                Ok(()) if self.server.is_some() => tracing::info!("reloaded the certificates"),
+                Err(error) if is_changed => {
+                    tracing::error!(%error, "could not reload the certificates; the previous ones stay in use");
+                }
+                Ok(()) | Err(_) => {}
             }
         }
-        are_valid
+        !self.tokens.are_stale() && !self.has_stale_certificates
     }
 
     /// Applies a reloaded configuration. An error changes nothing.
@@ -164,5 +168,24 @@ pub(super) fn warn(config: &Config, listen: SocketAddr) {
             "without tls_cert and tls_key, tokens are sent over the network unencrypted"
         ),
         (Auth::Tokens(_), Some(_)) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Sources;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_read_is_repeated_without_a_visible_change() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut config = Config::load(Sources::default()).unwrap();
+        config.access.auth = Auth::Tokens(file.path().into());
+        let mut access = AccessControl::open(&config).unwrap();
+        std::fs::write(&file, "nonsense").unwrap();
+        assert!(!access.follow_files().await && access.tokens.are_stale());
+        access.watch = Watch::new(Vec::new());
+        std::fs::write(&file, "").unwrap();
+        assert!(access.follow_files().await && !access.tokens.are_stale());
     }
 }

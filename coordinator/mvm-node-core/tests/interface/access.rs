@@ -79,6 +79,7 @@ struct Clients {
     expired: Token,
     unknown: Token,
     tokens: Tokens,
+    directory: tempfile::TempDir,
 }
 
 fn clients() -> Clients {
@@ -102,6 +103,7 @@ fn clients() -> Clients {
         expired: make("expired", Scope::Admin, Some(jiff::Timestamp::UNIX_EPOCH)),
         unknown: Token::generate().unwrap(),
         tokens: Tokens::open(&file).unwrap(),
+        directory,
     }
 }
 
@@ -113,12 +115,55 @@ fn send(server: &Server, method: &str, path: &str, authorization: Option<&str>) 
 }
 
 #[test]
+fn a_stream_ends_when_its_token_is_revoked() {
+    let Clients {
+        scoped,
+        tokens,
+        directory,
+        ..
+    } = clients();
+    let tokens = Arc::new(tokens);
+    let guard = Guard {
+        tokens: Some(Arc::clone(&tokens)),
+        rate: None,
+    };
+    let server = start(guard, LIMITS);
+    let admin = scoped.iter().find(|(scope, _)| *scope == Scope::Admin);
+    let bearer = format!("Bearer {}", admin.unwrap().1.expose());
+    let headers = [
+        ("authorization", &*bearer),
+        ("content-type", "application/json"),
+    ];
+    let submit = request(
+        "POST",
+        "/api/v1/jobs",
+        &headers,
+        br#"{"kind": "a", "payload": {}}"#,
+    );
+    let job = exchange(server.address, &submit).unwrap().json();
+    let path = format!("/api/v1/jobs/{}/events", job["id"].as_str().unwrap());
+    let mut stream = TcpStream::connect(server.address).unwrap();
+    // Less than the interval of the comments that keep a stream open.
+    stream.set_read_timeout(Some(HANG / 2)).unwrap();
+    stream
+        .write_all(&request("GET", &path, &headers, b""))
+        .unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    std::fs::write(directory.path().join("tokens.toml"), "").unwrap();
+    tokens.reload().unwrap();
+    stream.read_to_end(&mut Vec::new()).unwrap();
+}
+
+#[test]
 fn each_route_asks_for_its_scope() {
     let Clients {
         scoped,
         expired,
         unknown,
         tokens,
+        ..
     } = clients();
     let guard = Guard {
         tokens: Some(Arc::new(tokens)),
