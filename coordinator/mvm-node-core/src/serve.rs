@@ -20,10 +20,9 @@ mod pulse;
 mod reload;
 mod work;
 
-use std::{fs, future::Future, path::Path, sync::Arc, time::Duration};
+use std::{future::Future, path::Path, sync::Arc, time::Duration};
 
 use async_recursion::async_recursion as boxed;
-use mvm_queue_core::UnixMillis;
 use tokio::{
     sync::{oneshot, watch},
     task::JoinSet,
@@ -47,7 +46,7 @@ use crate::{
     notify::Manager,
     reload::Live,
     restore::{self, Source},
-    store::{BACKUPS, ClusterStore, Store, keep_space, remove_unfinished_backups},
+    store::{BACKUPS, ClusterStore, Store, keep_space, prepare_backups},
     worker::{Control, GIVE_BACK_TIMEOUT, Outputs},
 };
 
@@ -135,11 +134,12 @@ async fn run(
     let peers = Peers::open(&config).await?;
 
     let backups = config.data_dir.join(BACKUPS);
-    fs::create_dir_all(&backups).map_err(|source| ServeError::DataDirectory {
-        path: backups.clone(),
-        source,
-    })?;
-    remove_unfinished_backups(&backups, UnixMillis(i64::MAX)).await;
+    prepare_backups(&backups)
+        .await
+        .map_err(|source| ServeError::DataDirectory {
+            path: backups.clone(),
+            source,
+        })?;
     // Persist the standing first, so that other nodes can rely on it.
     if !directory.has_lost_store() {
         directory.note(directory.standing().clone())?;
@@ -328,6 +328,10 @@ async fn run(
     manager.stopping(at_most).await;
     // This is needed without a worker too, because `/ready` and the workflows depend on it.
     control.stop(stop_grace).await;
+    let deploying = || tokio::time::timeout(STOP_TIMEOUT / 6, control.deployments_ended());
+    while deploying().await.is_err() {
+        manager.stopping(at_most).await;
+    }
     // Jobs that were not given back end with the worker, and are free when their leases expire.
     let _ = tokio::time::timeout(GIVE_BACK_TIMEOUT, worker.join_next()).await;
     worker.shutdown().await;

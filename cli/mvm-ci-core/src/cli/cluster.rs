@@ -93,9 +93,9 @@ pub struct DrainArgs {
 pub enum BackupCommand {
     /// Lists the backups of the responding node, the newest first
     List,
-    /// Creates a backup on every node, and prints its name; at most one per minute
+    /// Creates a backup on every node, and prints its name
     Now,
-    /// Downloads a backup from the responding node, and prints the file name
+    /// Downloads a backup from a node that has it, and prints the file name
     Fetch(FetchArgs),
 }
 

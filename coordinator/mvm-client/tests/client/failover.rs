@@ -23,6 +23,16 @@ fn keys(server: &Server) -> BTreeSet<String> {
 }
 
 #[tokio::test]
+async fn an_earlier_backup_of_an_older_leader_is_not_accepted() {
+    let script = [(200, "earlier"), (201, "new")].map(|(status, name)| {
+        let backup = json!({ "name": name, "created_at_ms": 0, "bytes": 0 });
+        answer(status, "", &backup.to_string())
+    });
+    let server = Server::start(script).await;
+    assert_eq!(client(&[&server]).back_up().await.unwrap().name, "new");
+}
+
+#[tokio::test]
 async fn a_server_that_is_down_or_refuses_is_passed_over_and_the_next_remembered() {
     let refuses = Server::start([unavailable()]).await;
     let serves = Server::start([submitted(201), submitted(200)]).await;

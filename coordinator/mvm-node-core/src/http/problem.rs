@@ -468,9 +468,7 @@ impl Problem {
             "the outcome is not known",
             detail,
         )
-        .hint(
-            "retry: requests within a minute create only one backup; GET /api/v1/backups lists it",
-        )
+        .hint("retry, or see whether GET /api/v1/backups lists it")
     }
 
     /// This node's disk does not give what it has.

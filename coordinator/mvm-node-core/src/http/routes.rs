@@ -190,7 +190,7 @@ fn work<S: Store>() -> Vec<Endpoint<S>> {
         Endpoint::post(WORKER, "/api/v1/claims", "claim jobs (JSON: worker, slots, labels, kinds, start)", work::claim::<S>)
             .takes::<api::Offer>(json!({"worker": "builder-1", "slots": 2, "labels": ["linux"], "kinds": ["build"]}))
             .changes()
-            .answers::<api::Claims>(200, "the claimed jobs"),
+            .answers::<api::Leased<api::Claims>>(200, "the claimed jobs"),
         Endpoint::post(WORKER, "/api/v1/jobs/{id}/start", "start a claimed job (JSON: token)", work::start::<S>)
             .takes::<api::Held>(json!({"token": 1}))
             .moves(),
@@ -222,7 +222,7 @@ fn work<S: Store>() -> Vec<Endpoint<S>> {
             .takes::<api::FinishAndClaim>(json!({"token": 1, "report": {"report": "lost"}, "offer": {"worker": "builder-1"}}))
             .changes()
             .problem(409)
-            .answers::<api::FinishedAndClaimed>(200, "the job's new state, and the claimed jobs"),
+            .answers::<api::Leased<api::FinishedAndClaimed>>(200, "the job's new state, and the claimed jobs"),
         Endpoint::get(READ, "/api/v1/stats", "count the jobs in each state", v1::stats::<S>)
             .reads()
             .answers::<Read<api::Stats>>(200, "the number of jobs in each state"),
@@ -259,7 +259,7 @@ fn short_forms<S: Store>() -> Vec<Endpoint<S>> {
         .takes::<api::ShortOffer>(json!({"worker": "reporter", "kinds": ["report"]}),
         )
         .changes()
-        .answers::<api::ShortClaim>(200, "the claimed job")
+        .answers::<api::Leased<api::ShortClaim>>(200, "the claimed job")
         .reply(204, "there is nothing to claim", Content::Nothing),
         Endpoint::post(
             WORKER,
@@ -328,7 +328,7 @@ fn node<S: Store>() -> Vec<Endpoint<S>> {
             "every node has a backup of this name, apart from the node number",
         )
         .location("URL of this node's backup")
-        .answers::<api::BackupView>(200, "a backup from the same second already exists")
+        .answers::<api::BackupView>(200, "an older leader has returned an earlier backup")
         .location("URL of this node's backup"),
         Endpoint::get(
             ADMIN,

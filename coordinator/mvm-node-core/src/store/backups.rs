@@ -3,25 +3,30 @@
 //! What lives elsewhere: starting a cluster from one ([`crate::restore`]), and the routes ([`crate::http`]).
 
 use std::{
+    fs::{self, Permissions},
     io,
+    os::unix::fs::PermissionsExt as _,
     path::Path,
     pin::Pin,
     time::{Duration, Instant, SystemTime},
 };
 
-use jiff::Zoned;
+use jiff::{Timestamp, Zoned};
 use mvm_queue_core::UnixMillis;
 use mvm_store_core::Replica;
 use serde::{Deserialize, Serialize};
-use tokio::io::AsyncRead;
+use tokio::{io::AsyncRead, sync::Mutex, time::timeout};
 
 use crate::{consensus::Unavailable, id};
 
 /// Where they are in the data directory.
 pub(crate) const FOLDER: &str = "state_machine/backups";
 
-/// A second request within this time gets the backup that there is.
-const PAUSE: Duration = Duration::from_secs(60);
+/// The time in the name of this process's last attempt, in seconds. It is locked during a backup.
+static LAST_ATTEMPT: Mutex<i64> = Mutex::const_new(0);
+
+/// After this time, a backup that has not ended no longer delays the next one.
+const TURN_MAX: Duration = Duration::from_secs(600);
 
 /// They are named `backup_node_{leader}_{seconds}.sqlite`.
 const PREFIX: &str = "backup_node_";
@@ -46,7 +51,7 @@ pub enum BackupMade {
     Done {
         /// Which.
         made: Backup,
-        /// Whether it is new: within a minute only one is made.
+        /// Whether it is new: a leader of e267d37b or older makes only one a minute.
         is_new: bool,
     },
     /// It was not asked for.
@@ -87,23 +92,41 @@ pub struct BackupContents {
     pub reader: Pin<Box<dyn AsyncRead + Send + Sync>>,
 }
 
-/// Makes a backup; this node must lead.
+/// Creates the folder, and makes it private with the backups of older releases. Removes unfinished
+/// ones.
+pub(crate) async fn prepare(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    remove_unfinished(folder, UnixMillis(i64::MAX)).await;
+    let made = list(folder).await.unwrap_or_default();
+    let files = made.iter().map(|made| (folder.join(&made.name), 0o600));
+    for (path, mode) in files.chain([(folder.to_owned(), 0o700)]) {
+        // The target of a link is the operator's.
+        if !path.is_symlink()
+            && let Err(error) = fs::set_permissions(&path, Permissions::from_mode(mode))
+        {
+            tracing::warn!(%error, path = %path.display(), "could not make backups private");
+        }
+    }
+    Ok(())
+}
+
+/// Makes a backup at a new entry of the log, so it has all that was acknowledged before. This node
+/// must lead.
 pub(super) async fn make(replica: &Replica, folder: &Path) -> BackupMade {
     let node = replica.node();
     let failed = |detail: String| BackupMade::Failed { node, detail };
-    let now = id::now();
+    let mut turn = timeout(TURN_MAX, LAST_ATTEMPT.lock()).await;
     let newest = match list(folder).await {
-        Ok(made) => made.into_iter().next(),
+        Ok(made) => made.first().map_or(0, |made| made.created_at_ms.0 / 1_000),
         Err(error) => return failed(error.to_string()),
     };
-    let pause = i64::try_from(PAUSE.as_millis()).unwrap_or(i64::MAX);
-    if let Some(made) = newest.filter(|made| (0..pause).contains(&(now.0 - made.created_at_ms.0))) {
-        return BackupMade::Done {
-            made,
-            is_new: false,
-        };
+    // Names give the order, also within a second and after a leader whose clock was ahead.
+    let mut second = (id::now().0 / 1_000).max(newest + 1);
+    if let Ok(last) = &mut turn {
+        second = second.max(**last + 1);
+        **last = second;
     }
-    let name = format!("{PREFIX}{node}_{}{SUFFIX}", now.0 / 1_000);
+    let name = format!("{PREFIX}{node}_{second}{SUFFIX}");
     match replica.back_up(name.clone()).await {
         Ok(Ok(())) => {}
         Ok(Err(detail)) => return failed(detail),
@@ -176,22 +199,47 @@ pub(super) async fn open(folder: &Path, name: &str) -> io::Result<Option<BackupC
     }))
 }
 
-/// Waits until it is 2:30 of this node's local time.
-pub(super) async fn daily() {
-    const HOUR: i8 = 2;
-    const MINUTE: i8 = 30;
+/// Waits until it is 2:30 of this node's local time, or the folder lacks the backup of that time.
+pub(super) async fn due(folder: &Path) {
     /// Clocks are set, and machines sleep.
     const LOOK: Duration = Duration::from_secs(30);
-    let mut last = Zoned::now();
+    /// The pause after a failure.
+    const RETRY_S: i64 = 600;
     loop {
+        let before = Timestamp::now();
         tokio::time::sleep(LOOK).await;
         let now = Zoned::now();
-        let due = now.with().hour(HOUR).minute(MINUTE).second(0).build();
-        if due.is_ok_and(|due| last < due && due <= now) {
+        let Some(night) = last_night(&now) else {
+            continue;
+        };
+        let retry_before = now.timestamp().as_second() - RETRY_S;
+        let may_try = LAST_ATTEMPT
+            .try_lock()
+            .is_ok_and(|last| *last < retry_before);
+        if before < night || (may_try && has_missed(folder, night).await) {
             return;
         }
-        last = now;
     }
+}
+
+/// Returns the last time at which it was 2:30.
+fn last_night(now: &Zoned) -> Option<Timestamp> {
+    let days = [now.date(), now.date().yesterday().ok()?];
+    let nights = days.map(|day| now.time_zone().to_timestamp(day.at(2, 30, 0, 0)));
+    nights
+        .into_iter()
+        .flatten()
+        .find(|night| *night <= now.timestamp())
+}
+
+/// Whether the newest backup, or the folder if it has none, is older than `night`.
+async fn has_missed(folder: &Path, night: Timestamp) -> bool {
+    if let Some(newest) = list(folder).await.unwrap_or_default().first() {
+        return newest.created_at_ms.0 < night.as_millisecond();
+    }
+    let found = tokio::fs::metadata(folder).await;
+    let created = found.and_then(|folder| folder.created().or_else(|_| folder.modified()));
+    created.is_ok_and(|created| created < SystemTime::from(night))
 }
 
 /// Removes backups that are older than they are kept, but never the newest, and unfinished ones of that age.
@@ -208,7 +256,7 @@ pub(super) async fn forget(folder: &Path, keep: Duration) {
 }
 
 /// Removes what is left of backups that were begun before a time and never finished, with the files that SQLite keeps beside them.
-pub(crate) async fn remove_unfinished(folder: &Path, before: UnixMillis) {
+async fn remove_unfinished(folder: &Path, before: UnixMillis) {
     let Ok(mut files) = tokio::fs::read_dir(folder).await else {
         return;
     };
@@ -244,7 +292,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let name = |second| format!("backup_node_1_{second}.sqlite");
         for second in 0..=500 {
-            std::fs::write(folder.path().join(name(second)), "").unwrap();
+            fs::write(folder.path().join(name(second)), "").unwrap();
         }
         let listing = async {
             loop {
@@ -256,6 +304,30 @@ mod tests {
             () = listing => {}
         }
         assert_eq!(list(folder.path()).await.unwrap().len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_missed_night_is_made_up() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        let night = |now: &str| last_night(&now.parse().unwrap()).unwrap();
+        assert!(!has_missed(folder, night("2020-01-01T12:00[+01]")).await);
+        assert!(has_missed(folder, night("2200-01-01T12:00[+01]")).await);
+        // At 2:30 of 2 January 1970 in that zone.
+        fs::write(folder.join("backup_node_1_91800.sqlite"), "").unwrap();
+        assert!(!has_missed(folder, night("1970-01-03T02:29[+01]")).await);
+        assert!(has_missed(folder, night("1970-01-03T02:30[+01]")).await);
+        timeout(Duration::from_secs(60), due(folder)).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn backups_of_older_releases_become_private() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("backup_node_1_1.sqlite");
+        fs::write(&file, "").unwrap();
+        prepare(folder.path()).await.unwrap();
+        let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+        assert_eq!((mode(folder.path()), mode(&file)), (0o700, 0o600));
     }
 
     #[test]

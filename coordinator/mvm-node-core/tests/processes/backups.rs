@@ -44,16 +44,15 @@ fn a_new_cluster_goes_on_where_the_backup_ends() {
         &json!({ "token": started_token }),
     );
     let (claimed, claimed_token) = claim(&first, 1);
+    let earlier = post_json(first.address(1), "/api/v1/backups", &json!({})).unwrap();
     let cancelled = first.ids(1, "linearizable").unwrap()[3].clone();
     change(&first, &cancelled, "cancel", &json!({}));
 
     let made = post_json(first.address(1), "/api/v1/backups", &json!({})).unwrap();
     assert_eq!(made.status, 201, "{}", made.text());
     let name = made.json()["name"].as_str().unwrap().to_owned();
-    let again = post_json(first.address(1), "/api/v1/backups", &json!({})).unwrap();
-    assert_eq!((again.status, &again.json()["name"]), (200, &json!(name)));
     let listed = get(first.address(1), "/api/v1/backups").unwrap().json();
-    assert_eq!(listed["backups"], json!([made.json()]));
+    assert_eq!(listed["backups"], json!([made.json(), earlier.json()]));
     let fetched = get(first.address(1), &format!("/api/v1/backups/{name}")).unwrap();
     assert_eq!(fetched.status, 200);
     assert_eq!(

@@ -3,7 +3,10 @@
 use std::{
     fs::{self, File},
     io::{self, Read as _},
-    os::unix::fs::FileExt as _,
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{FileExt as _, OpenOptionsExt as _},
+    },
     path::{Path, PathBuf},
     sync::{
         Arc, Weak,
@@ -88,6 +91,7 @@ impl OwnCopy {
 
     fn write(&self, pinned: Connection, free_bytes: u64) -> Result<CopyInfo, String> {
         room::check_for_copy(self.bytes, free_bytes)?;
+        create_private(&self.path).map_err(|error| error.to_string())?;
         copy(pinned, &self.path).map_err(|error| self.health.examine(&error))?;
         let (hash, bytes) = hashed(&self.path).map_err(|error| error.to_string())?;
         Ok(CopyInfo {
@@ -232,7 +236,7 @@ pub(crate) fn hashed(path: &Path) -> io::Result<([u8; 32], u64)> {
     }
 }
 
-/// Writes a backup under its final name only when it is whole and checked.
+/// Writes a private backup without deleted values, under its final name only when it is whole.
 pub(crate) fn back_up(
     pinned: Connection,
     health: &Health,
@@ -240,18 +244,67 @@ pub(crate) fn back_up(
     name: &str,
 ) -> Result<(), String> {
     let size = Size::of(&pinned).map_err(|error| health.examine(&error))?;
-    room::check_for_copy(size.bytes(), room::free_bytes(folder))?;
-    let (path, fresh) = (folder.join(name), folder.join(format!("{name}~")));
-    let made = copy(pinned, &fresh).map_err(|error| health.examine(&error));
-    let made = made.and_then(|()| {
-        let renamed = File::open(&fresh)
-            .and_then(|file| file.sync_all())
-            .and_then(|()| fs::rename(&fresh, &path))
-            .and_then(|()| File::open(folder)?.sync_all());
-        renamed.map_err(|error| error.to_string())
-    });
-    if made.is_err() {
-        let _ = fs::remove_file(&fresh);
+    room::check_for_copy(2 * size.bytes(), room::free_bytes(folder))?;
+    let [path, fresh, pages] = ["", "~", "~pages"].map(|end| folder.join(format!("{name}{end}")));
+    let write = || {
+        let file = create_private(&fresh)?;
+        create_private(&pages)?;
+        // VACUUM cannot run in the transaction that pins the database.
+        copy(pinned, &pages).map_err(|error| io::Error::other(health.examine(&error)))?;
+        rewrite(&pages, &fresh).map_err(io::Error::other)?;
+        file.sync_all()?;
+        fs::rename(&fresh, &path)?;
+        File::open(folder)?.sync_all()
+    };
+    let made = write();
+    for temporary in [fresh, pages] {
+        // The next start tries again.
+        let _ = fs::remove_file(temporary);
     }
-    made
+    made.map_err(|error| error.to_string())
+}
+
+/// Creates an empty file that only its owner can read. SQLite gives its journals the same mode.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path)
+}
+
+/// Copies only the rows: free pages, and the gaps in others, still have deleted values.
+fn rewrite(from: &Path, to: &Path) -> Result<(), rusqlite::Error> {
+    let copy = Connection::open(from)?;
+    copy.execute_batch("PRAGMA synchronous = OFF")?;
+    // The queue removes the journal of a pruned workflow in several steps.
+    if copy.table_exists(None, "leftovers")? {
+        copy.execute_batch("DELETE FROM frames WHERE job_seq IN leftovers")?;
+    }
+    let to = to.as_os_str().as_bytes();
+    copy.execute("VACUUM INTO CAST(?1 AS TEXT)", [to]).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_is_private_and_has_no_deleted_value() {
+        let folder = tempfile::tempdir().unwrap();
+        let database = Connection::open_in_memory().unwrap();
+        let fill = "CREATE TABLE frames (job_seq, bytes);
+            CREATE TABLE leftovers AS SELECT 4 AS job_seq;
+            INSERT INTO frames VALUES
+                (1, 'a short secret'), (2, hex(zeroblob(9000)) || 'secret'), (3, 'kept'),
+                (4, 'a pruned secret');
+            DELETE FROM frames WHERE job_seq < 3";
+        database.execute_batch(fill).unwrap();
+        back_up(database, &Health::default(), folder.path(), "backup").unwrap();
+        let path = folder.path().join("backup");
+        let text = fs::read(&path).unwrap().escape_ascii().to_string();
+        assert!(text.contains("kept") && !text.contains("secret"));
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+    }
 }

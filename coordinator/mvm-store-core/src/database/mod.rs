@@ -7,7 +7,7 @@ mod position;
 pub(crate) mod reclaim;
 
 pub(crate) use self::{
-    copy::{Copy, CopyInfo, OwnCopy, Source, hashed, settle},
+    copy::{Copy, CopyInfo, OwnCopy, Source, create_private, hashed, settle},
     health::{Check, Health, Stuck, check, is_broken},
     position::Position,
     reclaim::{Size, Step},

@@ -8,6 +8,27 @@ use serde_json::json;
 use crate::{node::Node, shell::said};
 
 #[test]
+fn the_newest_backup_is_fetched_from_the_member_that_has_it() {
+    let holder = Node::start();
+    let made = holder.json(&["cluster", "backup", "now", "--json"]);
+    let members = [json!({ "id": 2, "http": holder.url.replace("http://", ""), "voter": true })];
+    let cluster = json!({
+        "node": 1, "leader": 2, "term": 1, "last_log_index": 1, "applied_index": 1,
+        "quorum": true, "members": members,
+    });
+    let old = json!({ "node": 1, "backups": [{ "name": "old", "created_at_ms": 0, "bytes": 0 }] });
+    let routes = Router::new()
+        .route("/api/v1/cluster", get(Json(cluster)))
+        .route("/api/v1/backups", get(Json(old)));
+    let (behind, folder) = (Node::with(routes), tempfile::tempdir().unwrap());
+    let mut fetch = behind.command(&["cluster", "backup", "fetch"]);
+    fetch.current_dir(&folder);
+    let printed = said(fetch);
+    let file = folder.path().join(made["name"].as_str().unwrap());
+    assert!(file.exists(), "{printed}");
+}
+
+#[test]
 fn a_node_is_drained_and_takes_jobs_again() {
     let node = Node::start();
     node.check(
@@ -96,7 +117,10 @@ fn backups_are_made_listed_and_fetched() {
         command.current_dir(folder.path());
         said(command)
     };
-    assert_eq!(fetch(&[]), "backup_node_1_1764028800.sqlite\nexit 0\n");
+    let newest = fetch(&[]);
+    for part in ["backup_node_1_1764028800.sqlite\n", " days)\n", "exit 0\n"] {
+        assert!(newest.contains(part), "{newest}");
+    }
     let fetched = std::fs::read(folder.path().join("backup_node_1_1764028800.sqlite"));
     assert_eq!(fetched.unwrap(), b"SQLite format 3\0");
     let again = fetch(&[]);
@@ -109,6 +133,8 @@ fn backups_are_made_listed_and_fetched() {
         told,
         "{\"bytes\":16,\"file\":\"copy\",\"name\":\"backup_node_1_1764028800.sqlite\"}\nexit 0\n"
     );
+    let copy = folder.path().join("copy").metadata().unwrap();
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&copy) & 0o777, 0o600);
     let unknown = fetch(&["backup_node_1_1.sqlite"]);
     assert!(
         unknown.contains("(404)") && unknown.ends_with("exit 5\n"),

@@ -265,8 +265,8 @@ fn help_tells_every_flag() {
 
             Commands:
               list   Lists the backups of the responding node, the newest first
-              now    Creates a backup on every node, and prints its name; at most one per minute
-              fetch  Downloads a backup from the responding node, and prints the file name
+              now    Creates a backup on every node, and prints its name
+              fetch  Downloads a backup from a node that has it, and prints the file name
               help   Print this message or the help of the given subcommand(s)
 
             Options:

@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -15,6 +16,7 @@ use crate::{
     command_error::{CommandResult, ErrorContext as _},
     commands::{
         connect::InputError,
+        members,
         output::{self, Cell},
     },
 };
@@ -65,15 +67,7 @@ async fn now(client: &Client, json: bool) -> CommandResult<()> {
 }
 
 async fn fetch(client: &Client, arguments: FetchArgs, json: bool) -> CommandResult<()> {
-    let name = match arguments.name {
-        Some(name) => name,
-        None => {
-            let found = client.backups().await?;
-            let node = found.node;
-            let newest = found.backups.into_iter().next();
-            newest.ok_or(InputError::NoBackup { node })?.name
-        }
-    };
+    let (client, name) = locate(client, arguments.name).await?;
     let file = match arguments.output {
         Some(file) => file,
         None => PathBuf::from(checked_file_name(&name)?),
@@ -85,7 +79,7 @@ async fn fetch(client: &Client, arguments: FetchArgs, json: bool) -> CommandResu
     let mut part = file.clone().into_os_string();
     part.push(".part");
     let part = PathBuf::from(part);
-    let bytes = match write(client, &name, &part).await {
+    let bytes = match write(&client, &name, &part).await {
         Ok(bytes) => bytes,
         Err(error) => {
             // Best effort: the download error is the one to report.
@@ -106,6 +100,40 @@ async fn fetch(client: &Client, arguments: FetchArgs, json: bool) -> CommandResu
     Ok(())
 }
 
+/// Finds the named backup, or the cluster's newest, and a node that has it. A node lacks those that
+/// were made while it was away.
+async fn locate(client: &Client, name: Option<String>) -> CommandResult<(Client, String)> {
+    let is_wanted = |backup: &BackupView| name.as_ref().is_none_or(|name| *name == backup.name);
+    let own = client.backups().await?;
+    let (mut holder, mut best) = (client.clone(), own.backups.into_iter().find(is_wanted));
+    if name.is_none() || best.is_none() {
+        let ask = async |node: &Client| Ok((node.backups().await?, node.answered_last().clone()));
+        let time = |backup: Option<&BackupView>| backup.map(|backup| backup.created_at_ms);
+        for (node, response) in members::query_each(client, ask).await? {
+            let Ok((listed, server)) = response else {
+                output::print_notice(&format!(
+                    "could not ask node {node}, which may have newer backups"
+                ))?;
+                continue;
+            };
+            let found = listed.backups.into_iter().find(is_wanted);
+            if time(found.as_ref()) > time(best.as_ref()) {
+                (holder, best) = (client.only(server, client.deadline()), found);
+            }
+        }
+    }
+    if let Some(name) = name {
+        return Ok((holder, name));
+    }
+    let newest = best.ok_or(InputError::NoBackup { node: own.node })?;
+    let (time, age) = (
+        output::time(newest.created_at_ms),
+        output::age(newest.created_at_ms),
+    );
+    output::print_notice(&format!("the newest backup is from {time} (age: {age})"))?;
+    Ok((holder, newest.name))
+}
+
 /// Checks that a backup name is a bare file name, which cannot escape the current folder.
 fn checked_file_name(name: &str) -> Result<&str, InputError> {
     match Path::new(name).file_name() {
@@ -118,7 +146,11 @@ fn checked_file_name(name: &str) -> Result<&str, InputError> {
 async fn write(client: &Client, name: &str, path: &Path) -> CommandResult<u64> {
     let failed = || format!("could not write {}", path.display());
     let mut download = client.fetch_backup(name).await?;
-    let mut file = File::create(path).with_context(failed)?;
+    // A backup has secrets, and an existing file would keep its mode and its readers.
+    let _ = fs::remove_file(path);
+    let mut options = File::options();
+    options.write(true).create_new(true).mode(0o600);
+    let mut file = options.open(path).with_context(failed)?;
     let mut bytes = 0;
     while let Some(piece) = download.next().await? {
         file.write_all(&piece).with_context(failed)?;
