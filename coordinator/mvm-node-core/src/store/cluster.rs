@@ -235,7 +235,7 @@ impl ClusterStore {
         };
         let daily = async {
             loop {
-                backups::daily().await;
+                backups::due(&self.backups).await;
                 if let Some(local) = self.part() {
                     local.look_after_itself().await;
                 }

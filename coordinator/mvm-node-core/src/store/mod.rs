@@ -53,7 +53,7 @@ pub use self::{
     memory::{MemoryStore, Outage},
 };
 pub(crate) use self::{
-    backups::{FOLDER as BACKUPS, remove_unfinished as remove_unfinished_backups},
+    backups::{FOLDER as BACKUPS, prepare as prepare_backups},
     cluster::{ClusterStore, Role},
     forward::{FORWARDED_MAX, ForwardedCommand, ForwardedOutcome},
     peers::{Exchange, Peers},

@@ -18,7 +18,7 @@ fn the_newest_backup_is_fetched_from_the_member_that_has_it() {
     });
     let old = json!({ "node": 1, "backups": [{ "name": "old", "created_at_ms": 0, "bytes": 0 }] });
     let routes = Router::new()
-        .route("/api/v1/cluster", get(Json(cluster)))
+        .route("/cluster", get(Json(cluster)))
         .route("/api/v1/backups", get(Json(old)));
     let (behind, folder) = (Node::with(routes), tempfile::tempdir().unwrap());
     let mut fetch = behind.command(&["cluster", "backup", "fetch"]);
