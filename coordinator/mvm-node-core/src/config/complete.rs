@@ -126,12 +126,16 @@ impl Settings {
         };
         check::times(&config)?;
         config.p2p = p2p::complete(given, &config)?;
-        config.repositories = Repository::all(self.repository.unwrap_or_default(), public_url)
-            .map_err(|problem| ConfigError::Inconsistent {
-                key: "repository",
-                problem,
-            })?
-            .into();
+        config.repositories = Repository::all(
+            self.repository.unwrap_or_default(),
+            public_url,
+            &mvm_job_core::read_secret,
+        )
+        .map_err(|problem| ConfigError::Inconsistent {
+            key: "repository",
+            problem,
+        })?
+        .into();
         if let Some(mut machines) = self.machines {
             machines
                 .sources

@@ -98,6 +98,11 @@ impl NodeWorker {
 
     /// Applies a configuration that [`NodeWorker::prepare`] has accepted.
     pub(super) fn apply(&mut self, config: &Config) {
+        for repository in config.repositories.iter() {
+            for warning in repository.policy().warnings() {
+                tracing::warn!("{}: {warning}", repository.url);
+            }
+        }
         let Some((worker, data_dir)) = &self.started else {
             // Workflows have labels too.
             return self.control.offer.set(Offer::of(config));

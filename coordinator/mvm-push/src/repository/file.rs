@@ -10,6 +10,7 @@ use super::{
     Commit, PlannedJob, Policy,
     job::{JobSettings, KeyError},
     job_list::{JobError, JobList},
+    pattern::{is_foreign, mistake},
     plan::plan,
     policy::{Permit, check_label, is_same_status, is_secret_name},
     warnings::warnings,
@@ -43,6 +44,32 @@ impl<'a> JobsFile<'a> {
     ///
     /// The first mistake, with the file's name and the line.
     pub fn parse(name: &str, bytes: &[u8], policy: Option<&'a Policy>) -> Result<Self, String> {
+        Self::parse_with(name, bytes, policy, |_| {})
+    }
+
+    /// Parses it for a run without a node. Removes and returns the needs that it does not define,
+    /// which may be jobs of a node.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::parse`].
+    pub fn parse_alone(name: &str, bytes: &[u8]) -> Result<(Self, Vec<String>), String> {
+        let mut missing = Vec::new();
+        let file = Self::parse_with(name, bytes, None, |jobs| {
+            let names = Vec::from_iter(jobs.iter().map(|job| job.name.clone()));
+            for job in jobs {
+                missing.extend(job.needs.extract_if(.., |need| !names.contains(need)));
+            }
+        })?;
+        Ok((file, missing))
+    }
+
+    fn parse_with(
+        name: &str,
+        bytes: &[u8],
+        policy: Option<&'a Policy>,
+        edit: impl FnOnce(&mut [JobSettings]),
+    ) -> Result<Self, String> {
         if bytes.len() > JOBS_FILE_BYTES_MAX {
             return Err(format!(
                 "{name} is larger than {} KiB; move long commands into scripts",
@@ -65,7 +92,13 @@ impl<'a> JobsFile<'a> {
                 &explained(error.message()),
             )
         };
-        let table = DeTable::parse(&text).map_err(toml_error)?;
+        let table = DeTable::parse(&text).map_err(|error| match invisible(&text, &error) {
+            Some((offset, code)) => at(
+                offset,
+                &format!("U+{code:04X} is a non-breaking or invisible space; use a plain one"),
+            ),
+            None => toml_error(error),
+        })?;
         let written = table.get_ref().get("job");
         let is_no_list =
             written.is_some_and(|it| it.get_ref().as_array().is_none_or(|all| all.is_empty()));
@@ -76,10 +109,12 @@ impl<'a> JobsFile<'a> {
                 "expected jobs; begin each with the line [[job]]",
             ));
         }
-        let document =
+        let mut document =
             Document::deserialize(Deserializer::from(table.clone())).map_err(toml_error)?;
-        let mut reserved = Vec::from_iter(policy.iter().flat_map(|it| it.jobs.status_names()));
-        let others = reserved.len();
+        edit(&mut document.job);
+        let none = JobList::default();
+        let others = policy.map_or(&none, |it| &it.jobs);
+        let mut reserved = Vec::from_iter(others.status_names());
         reserved.push(name.to_owned());
         let jobs =
             JobList::new(&document.job, others, |job| check(job, &reserved)).map_err(|error| {
@@ -105,9 +140,10 @@ impl<'a> JobsFile<'a> {
         all.collect()
     }
 
-    /// Returns its jobs for a commit, each after those that it needs.
+    /// Returns the policy's jobs and its own for a commit, each after those that it needs.
     pub fn plan(&self, commit: &Commit) -> Vec<PlannedJob> {
-        plan(&self.jobs, commit, |job| match self.policy {
+        let own = self.policy.map(|it| it.plan(commit)).unwrap_or_default();
+        plan(own, &self.jobs, commit, |job| match self.policy {
             _ if commit.reference.is_fork() && !job.secrets().is_empty() => {
                 Err("a fork gets no secrets; give the job forks = false".into())
             }
@@ -146,19 +182,31 @@ fn check(job: &JobSettings, reserved: &[String]) -> Result<(), KeyError> {
         }
     }
     // Other CI systems accept these. Here the job would silently never run.
-    let is_foreign = |it: &&String| it.starts_with(['!', '^', '/']);
     for (key, patterns) in [("branches", &job.branches), ("tags", &job.tags)] {
-        if let Some(pattern) = patterns.iter().flatten().find(is_foreign) {
-            return Err((
-                key,
-                format!(
-                    "the pattern {} cannot be a negation or a regular expression; use *, ? and [...]",
-                    quoted(pattern)
-                ),
-            ));
+        let foreign = patterns.iter().flatten().find(|it| is_foreign(it));
+        if let Some(problem) = foreign.and_then(|it| mistake(it)) {
+            return Err((key, problem));
         }
     }
     Ok(())
+}
+
+/// Returns the place and the code of an unusual space, if one has caused a syntax error.
+fn invisible(text: &str, error: &toml::de::Error) -> Option<(usize, u32)> {
+    let is_odd = |it: char| !it.is_ascii() && it.is_whitespace() || "\u{200b}\u{feff}".contains(it);
+    let start = text
+        .get(..error.span()?.start)?
+        .rfind('\n')
+        .map_or(0, |it| it + 1);
+    let line = text[start..].lines().next()?;
+    let odd = line.chars().find(|it| is_odd(*it))?;
+    // They are valid in strings and comments, where plain spaces leave the error as it is.
+    let plain = line.replace(is_odd, " ");
+    let fixed = [&text[..start], &plain, &text[start + line.len()..]].concat();
+    let remaining = DeTable::parse(&fixed).err().and_then(|it| it.span());
+    remaining
+        .is_none_or(|it| !(start..=start + plain.len()).contains(&it.start))
+        .then_some((start, odd.into()))
 }
 
 /// Returns the place of the key that is wrong, or else of its job.

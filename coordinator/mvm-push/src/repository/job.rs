@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mvm_job_core::{Checkout, MachineJob, Network, Shard, script_command, size_label};
 use mvm_queue_core::JobSpec;
+use mvm_text::quoted;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
     Commit, Ref,
-    reference::{check_branches, check_tags},
+    pattern::{self, Match},
+    reference::Selector,
 };
 
 /// The limit for a repository, where each shard counts.
@@ -48,6 +50,9 @@ pub(super) struct JobSettings {
     /// Newer pushes wait for it instead of cancelling it.
     #[serde(default)]
     pub(super) deployment: bool,
+    /// The target of a deployment, which all refs share. By default its branch, or all tags.
+    #[schemars(length(min = 1, max = NAME_BYTES_MAX))]
+    pub(super) target: Option<String>,
     /// Repeat it as this many jobs, with `MVM_CI_SHARD_INDEX` and `MVM_CI_SHARD_COUNT`.
     #[schemars(range(min = 1, max = JOBS_MAX))]
     shards: Option<u32>,
@@ -62,7 +67,7 @@ pub(super) struct JobSettings {
     pub(super) network: Network,
     /// Variables and their values.
     #[serde(default)]
-    environment: BTreeMap<String, String>,
+    pub(super) environment: BTreeMap<String, String>,
     /// Names of secrets that the administrator allows, or a table of `VARIABLE = "NAME"`.
     pub(super) secrets: Option<Secrets>,
     /// Directories that are kept between jobs, as `NAME = "PATH"`.
@@ -70,7 +75,7 @@ pub(super) struct JobSettings {
     pub(super) caches: BTreeMap<String, String>,
     /// Files, directories or patterns in the workspace to keep.
     #[serde(default)]
-    artifacts: Vec<String>,
+    pub(super) artifacts: Vec<String>,
     /// The artifact that the final status links to.
     report: Option<String>,
     /// The VM's size, from the hosts' `machines.sizes`.
@@ -138,10 +143,13 @@ impl JobSettings {
         if self.always && self.needs.is_empty() {
             return Err(("always", "`always` has no effect without `needs`".into()));
         }
-        check_branches(self.branches.as_deref().unwrap_or_default())
-            .map_err(|problem| ("branches", problem))?;
-        check_tags(self.tags.as_deref().unwrap_or_default())
-            .map_err(|problem| ("tags", problem))?;
+        if let Some(target) = &self.target {
+            if !self.deployment {
+                return Err(("target", "`target` needs deployment = true".into()));
+            }
+            check_target(target).map_err(|problem| ("target", problem))?;
+        }
+        pattern::check(self.selector().branches, self.selector().tags)?;
         for (key, text) in [
             ("time_limit", &self.time_limit),
             ("grace_period", &self.grace_period),
@@ -161,11 +169,16 @@ impl JobSettings {
     pub(super) fn runs_for(&self, reference: &Ref) -> bool {
         let is_unfiltered = self.branches.is_none() && self.tags.is_none();
         is_unfiltered && matches!(reference, Ref::Branch(_))
-            || reference.is_selected(
-                self.branches.as_deref().unwrap_or_default(),
-                self.tags.as_deref().unwrap_or_default(),
-                self.forks.unwrap_or(is_unfiltered && !self.deployment),
-            )
+            || self.selector().matches(reference) >= Match::Wide
+    }
+
+    pub(super) fn selector(&self) -> Selector<'_> {
+        let is_unfiltered = self.branches.is_none() && self.tags.is_none();
+        Selector {
+            branches: self.branches.as_deref().unwrap_or_default(),
+            tags: self.tags.as_deref().unwrap_or_default(),
+            forks: self.forks.unwrap_or(is_unfiltered && !self.deployment),
+        }
     }
 
     /// Returns the name of each of its statuses, with the shard.
@@ -258,6 +271,8 @@ impl JobSettings {
         let losses_max = self.losses_max.or(self.deployment.then_some(1));
         let spec = JobSpec {
             labels,
+            // Any stranger can queue the jobs of a fork, so all others go first.
+            priority: -i32::from(payload.fork),
             attempts_max: self.attempts_max.unwrap_or(default.attempts_max),
             losses_max: losses_max.unwrap_or(default.losses_max),
             timeout_ms: milliseconds("time_limit", self.time_limit.as_deref())?
@@ -266,6 +281,17 @@ impl JobSettings {
         };
         spec.validate().map_err(|invalid| invalid.to_string())?;
         Ok(spec)
+    }
+}
+
+pub(super) fn check_target(name: &str) -> Result<(), String> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
+    match (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain) {
+        true => Ok(()),
+        false => Err(format!(
+            "the target {} must have 1 to {NAME_BYTES_MAX} letters, digits or any of -_./",
+            quoted(name)
+        )),
     }
 }
 

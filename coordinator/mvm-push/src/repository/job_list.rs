@@ -22,14 +22,14 @@ pub(super) struct JobError {
 }
 
 impl JobList {
-    /// `check` has the rules of the place where the jobs are defined. `others` is the number of
-    /// the repository's jobs that are defined elsewhere.
+    /// `check` has the rules of the place where the jobs are defined. `others` are the repository's
+    /// jobs that are defined elsewhere, which these may need.
     pub(super) fn new(
         jobs: &[JobSettings],
-        others: usize,
+        others: &Self,
         check: impl Fn(&JobSettings) -> Result<(), KeyError>,
     ) -> Result<Self, JobError> {
-        let (mut names, mut count) = (BTreeSet::new(), others);
+        let (mut names, mut count) = (BTreeSet::new(), others.status_names().count());
         for (index, job) in jobs.iter().enumerate() {
             let error = |error| JobError::new(jobs, index, error);
             job.check().and_then(|()| check(job)).map_err(error)?;
@@ -53,7 +53,7 @@ impl JobList {
         }
         let mut order = Vec::new();
         for index in 0..jobs.len() {
-            visit(jobs, index, &mut Vec::new(), &mut order)?;
+            visit(jobs, others, index, &mut Vec::new(), &mut order)?;
         }
         Ok(Self(
             order.into_iter().map(|index| jobs[index].clone()).collect(),
@@ -75,6 +75,7 @@ impl JobList {
 /// Appends a job to `order` after all that it needs. `path` has the jobs that wait for it.
 fn visit(
     jobs: &[JobSettings],
+    others: &JobList,
     index: usize,
     path: &mut Vec<usize>,
     order: &mut Vec<usize>,
@@ -83,7 +84,11 @@ fn visit(
         return Ok(());
     }
     let error = |problem| JobError::new(jobs, index, ("needs", problem));
-    let names = Vec::from_iter(jobs.iter().map(|job| job.name.as_str()));
+    let names = Vec::from_iter(
+        jobs.iter()
+            .chain(others.iter())
+            .map(|job| job.name.as_str()),
+    );
     if let Some(start) = path.iter().position(|other| *other == index) {
         let cycle = path[start..].iter().copied().chain([index]);
         let cycle = Vec::from_iter(cycle.map(|it| quoted(names[it]).to_string()));
@@ -102,7 +107,9 @@ fn visit(
                 hint.unwrap_or_default()
             )));
         };
-        visit(jobs, needed, path, order)?;
+        if needed < jobs.len() {
+            visit(jobs, others, needed, path, order)?;
+        }
     }
     path.pop();
     order.push(index);

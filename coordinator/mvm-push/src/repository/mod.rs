@@ -5,55 +5,68 @@
 //!  the pushed commit's job file ─────────────▶ JobsFile ─┴─▶ PlannedJob* ─▶ JobSpec
 //! ```
 //!
-//! Fetching the file and submitting the jobs are in `forge`.
+//! The caller fetches the file, and reads the secrets.
 
 mod file;
 mod job;
 mod job_list;
+mod pattern;
 mod plan;
 mod policy;
 mod push;
 mod reference;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod warnings;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use mvm_job_core::{Machines, RepositoryUrl, Source, read_secret};
+use mvm_job_core::{Machines, RepositoryUrl, Source};
 use mvm_text::quoted;
-use url::Url;
 use serde::Deserialize;
+use url::Url;
 
-pub use self::push::Push;
-pub use self::push::TASK_KIND;
 pub use self::{
     file::{JOBS_FILE_BYTES_MAX, JobsFile},
     plan::PlannedJob,
     policy::Policy,
+    push::{Push, TASK_KIND},
     reference::{Commit, Ref},
+    trust::admits,
 };
 use self::{
     job::{JobSettings, Secrets},
+    pattern::Match,
     policy::Grant,
 };
 
 /// Git's commit id for a ref that does not exist.
 pub const NO_COMMIT: &str = "0000000000000000000000000000000000000000";
+/// The limit of a ref's name.
 pub const BRANCH_BYTES_MAX: usize = 1024;
+/// Forges publish a site from these, which usually share no history with the code.
+const SITE_BRANCHES: [&str; 2] = ["gh-pages", "pages"];
 const POLL_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Reads the secret in a file.
+pub type ReadSecret<'a> = &'a dyn Fn(&Path) -> io::Result<String>;
 
 /// The software of a forge.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
 #[serde(rename_all = "lowercase")]
 pub enum Forge {
+    /// GitHub, or GitHub Enterprise.
     GitHub,
+    /// Gitea or Forgejo.
     #[serde(alias = "forgejo")]
     Gitea,
+    /// GitLab.
     GitLab,
 }
 
@@ -69,6 +82,7 @@ pub struct RepositorySettings {
     webhook_secret_file: PathBuf,
     token_file: PathBuf,
     jobs_file: Option<String>,
+    branches_without_jobs_file: Option<Vec<String>>,
     #[serde(default, rename = "allow")]
     grants: Vec<Grant>,
     #[serde(default, rename = "job")]
@@ -83,6 +97,17 @@ impl RepositorySettings {
             .iter_mut()
             .flat_map(|it| it.secrets.values_mut());
         granted.chain([&mut self.webhook_secret_file, &mut self.token_file])
+    }
+
+    fn digests(mut self) -> [(&'static str, String); 2] {
+        self.secret_files_mut().for_each(|it| *it = PathBuf::new());
+        self.job_secrets_mut().for_each(String::clear);
+        let digest = |text: String| blake3::hash(text.as_bytes()).to_hex()[..12].to_owned();
+        let grants = (self.grants, self.branches_without_jobs_file);
+        [
+            ("jobs", digest(format!("{:?}", self.jobs))),
+            ("grants", digest(format!("{grants:?}"))),
+        ]
     }
 
     /// Returns the paths of its jobs' secrets.
@@ -101,7 +126,9 @@ impl RepositorySettings {
 /// A repository whose pushes run jobs.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Repository {
+    /// The address that it is fetched from.
     pub url: RepositoryUrl,
+    /// The software that hosts it.
     pub forge: Forge,
     /// The forge's home page, without a final slash.
     pub forge_url: String,
@@ -113,33 +140,50 @@ pub struct Repository {
     pub path: String,
     /// The cluster's pages, without a final slash.
     pub public_url: String,
+    /// The file with the secret that authenticates webhooks.
     pub webhook_secret_file: PathBuf,
+    /// The file with the token for the forge's API and for Git.
     pub token_file: PathBuf,
     /// The job file's path in each commit, which also names the status of its errors.
     pub jobs_file: Option<String>,
+    branches_without_jobs_file: Vec<String>,
     policy: Policy,
+    digests: [(&'static str, String); 2],
 }
 
 impl Repository {
     /// Checks the tables of a configuration, and that their files can be read.
+    ///
+    /// # Errors
+    ///
+    /// The first mistake, with the repository's URL.
     pub fn all(
         settings: Vec<RepositorySettings>,
         public_url: Option<&str>,
+        read: ReadSecret<'_>,
     ) -> Result<Vec<Self>, String> {
         let mut all: Vec<Self> = Vec::new();
-        for settings in settings {
+        let policies = Vec::from_iter(settings.iter().map(|it| Policy::new(it, &settings)));
+        for (settings, policy) in settings.into_iter().zip(policies) {
             let url = settings.url.clone();
             if Self::find(&all, &url).is_ok() {
                 return Err(format!("{url} is listed twice"));
             }
             all.push(
-                Self::new(settings, public_url).map_err(|problem| format!("{url}: {problem}"))?,
+                policy
+                    .and_then(|policy| Self::new(settings, policy, public_url, read))
+                    .map_err(|problem| format!("{url}: {problem}"))?,
             );
         }
         Ok(all)
     }
 
-    fn new(settings: RepositorySettings, public_url: Option<&str>) -> Result<Self, String> {
+    fn new(
+        settings: RepositorySettings,
+        policy: Policy,
+        public_url: Option<&str>,
+        read: ReadSecret<'_>,
+    ) -> Result<Self, String> {
         let public_url = public_url
             .filter(|url| Url::parse(url).is_ok_and(|url| is_http(&url) && url.path() == "/"));
         let public_url = public_url.ok_or("statuses need a link: set public_url = \"https://HOST[:PORT]\" before the file's first table")?;
@@ -160,8 +204,8 @@ impl Repository {
             .filter(is_whole)
             .filter(|_| is_http(settings.url.url()));
         let path = path.ok_or("the url must be http(s)://HOST/OWNER/NAME; set forge_url if the forge's own URL has a path")?;
-        secret("webhook_secret_file", &settings.webhook_secret_file)?;
-        secret("token_file", &settings.token_file)?;
+        secret("webhook_secret_file", &settings.webhook_secret_file, read)?;
+        secret("token_file", &settings.token_file, read)?;
         let api_url = match &settings.api_url {
             Some(url) if is_http(url.url()) => url.identity().to_owned(),
             Some(_) => return Err("api_url must be http(s)://HOST[/PATH]".into()),
@@ -172,8 +216,18 @@ impl Repository {
             .as_deref()
             .map_or(Ok(POLL_INTERVAL), mvm_text::duration::parse)
             .map_err(|error| format!("poll_interval: {error}"))?;
-        let policy = Policy::new(&settings)?;
-        policy.check_secrets()?;
+        let digests = settings.clone().digests();
+        let exempt = settings
+            .branches_without_jobs_file
+            .unwrap_or_else(|| SITE_BRANCHES.map(String::from).into());
+        let problem = pattern::check(&exempt, &[])
+            .err()
+            .map(|(_, problem)| problem);
+        if let Some(problem) = problem.or_else(|| exempt.iter().find_map(|it| pattern::mistake(it)))
+        {
+            return Err(format!("branches_without_jobs_file: {problem}"));
+        }
+        policy.check_secrets(read)?;
         Ok(Self {
             api_url,
             poll_interval,
@@ -185,7 +239,9 @@ impl Repository {
             webhook_secret_file: settings.webhook_secret_file,
             token_file: settings.token_file,
             jobs_file: settings.jobs_file,
+            branches_without_jobs_file: exempt,
             policy,
+            digests,
         })
     }
 
@@ -223,6 +279,21 @@ impl Repository {
         self.policy.jobs.iter().filter_map(warning).collect()
     }
 
+    /// Returns a hash of its jobs and of its grants, without the paths of secrets.
+    pub fn digests(&self) -> [(&'static str, String); 2] {
+        self.digests.clone()
+    }
+
+    /// Returns its jobs and permissions.
+    pub const fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// Returns the repository with this URL.
+    ///
+    /// # Errors
+    ///
+    /// If none has it.
     pub fn find<'a>(all: &'a [Self], url: &RepositoryUrl) -> Result<&'a Self, String> {
         let found = all
             .iter()
@@ -277,26 +348,41 @@ impl Repository {
         let Some(name) = &self.jobs_file else {
             return jobs;
         };
+        let is_exempt = !push.fork
+            && push.pull_request.is_none()
+            && Match::of(&self.branches_without_jobs_file, &push.branch) == Match::Narrow;
         let parsed = match file {
             Some(bytes) => JobsFile::parse(name, bytes, Some(&self.policy)),
             // A tag may be of a commit that is older than the file.
-            None if push.tag => return jobs,
+            None if push.tag || is_exempt => return jobs,
             None => Err(format!(
-                "this commit has no file {name}; add it, or merge a branch that has it"
+                "this commit has no file {name}; add it, or list the branch in the node's branches_without_jobs_file"
             )),
         };
         match parsed {
-            Ok(file) => jobs.extend(file.plan(&commit)),
+            Ok(file) => return file.plan(&commit),
             Err(problem) => jobs.push(PlannedJob::refused(name, &commit, &problem)),
         }
         jobs
     }
 }
 
+/// Returns the label sets to which a worker for untrusted jobs is confined, and none for any other
+/// worker. `labels` are those that it offers, with those that its token is limited to.
+pub fn confinement(
+    repositories: &[Repository],
+    labels: &BTreeSet<String>,
+) -> BTreeSet<BTreeSet<String>> {
+    trust::confine(
+        repositories.iter().flat_map(|it| &it.policy.untrusted),
+        labels,
+    )
+}
+
 /// The error names the key and not the file, in whose place the secret itself may have been
 /// written.
-pub fn secret(key: &str, file: &Path) -> Result<String, String> {
-    read_secret(file).map_err(|error| format!("could not read the file that {key} names: {error}"))
+fn secret(key: &str, file: &Path, read: ReadSecret<'_>) -> Result<String, String> {
+    read(file).map_err(|error| format!("could not read the file that {key} names: {error}"))
 }
 
 /// Returns whether a text is a SHA-1 commit id.

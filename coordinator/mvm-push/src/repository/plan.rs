@@ -1,4 +1,4 @@
-//! Decides which jobs a commit gets. Only [`PlannedJob::spec`] does I/O, to read secrets.
+//! Decides which jobs a commit gets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use mvm_queue_core::{JobId, JobSpec};
 use mvm_text::quoted;
 
 use super::{
-    Commit,
+    Commit, ReadSecret,
     job::JobSettings,
     job_list::JobList,
     policy::{Permit, read_secrets},
@@ -32,6 +32,8 @@ pub struct PlannedJob {
     pub always: bool,
     /// Whether newer pushes wait for it.
     pub deployment: bool,
+    /// The named target of a deployment, in lower case. All refs of the repository share it.
+    pub target: Option<String>,
     /// Whether another job needs it.
     pub needed: bool,
     /// Whether a deployment needs it, directly or not.
@@ -45,13 +47,13 @@ pub struct PlannedJob {
     permit: Option<Permit>,
 }
 
-/// Returns the jobs that run for the commit's ref, each after those that it needs.
+/// Appends the jobs that run for the commit's ref, each after those that it needs.
 pub(super) fn plan(
+    mut planned: Vec<PlannedJob>,
     jobs: &JobList,
     commit: &Commit,
     permit: impl Fn(&JobSettings) -> Result<Permit, String>,
 ) -> Vec<PlannedJob> {
-    let mut planned: Vec<PlannedJob> = Vec::new();
     for job in jobs.iter().filter(|job| job.runs_for(&commit.reference)) {
         let entry = match permit(job).and_then(|permit| Ok((permit, needs(job, &planned, commit)?)))
         {
@@ -59,6 +61,7 @@ pub(super) fn plan(
                 needs,
                 always: job.always,
                 deployment: job.deployment,
+                target: job.target.as_deref().map(str::to_ascii_lowercase),
                 permit: Some(permit),
                 ..PlannedJob::new(&job.name, commit)
             },
@@ -111,6 +114,7 @@ impl PlannedJob {
             needs: Vec::new(),
             always: false,
             deployment: false,
+            target: None,
             needed: false,
             needed_by_deployment: false,
             refusal: None,
@@ -170,9 +174,18 @@ impl PlannedJob {
 
     /// Returns the job with the current content of its secrets. `inputs` are the jobs of `needs`.
     /// The caller adds the dependencies and the keys of the queue.
-    pub fn spec(&self, push_id: &JobId, inputs: Vec<JobId>) -> Result<JobSpec, String> {
+    ///
+    /// # Errors
+    ///
+    /// If it is refused, or a secret cannot be read or does not fit into it.
+    pub fn spec(
+        &self,
+        push_id: &JobId,
+        inputs: Vec<JobId>,
+        read: ReadSecret<'_>,
+    ) -> Result<JobSpec, String> {
         let (_, permit) = self.admitted()?;
-        self.spec_with(push_id, inputs, read_secrets(&permit.secrets)?)
+        self.spec_with(push_id, inputs, read_secrets(&permit.secrets, read)?)
     }
 
     /// Returns the job with these secret variables.

@@ -1,5 +1,7 @@
 //! The administrator's decisions for a repository: its own jobs, and `[[repository.allow]]`.
 
+mod workers;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -12,14 +14,15 @@ use mvm_text::{duration::show, listed, quoted};
 use serde::Deserialize;
 
 use super::{
-    Commit, PlannedJob, Ref, RepositorySettings,
-    job::{JOBS_MAX, JobSettings, NAME_BYTES_MAX, Secrets, milliseconds},
+    Commit, PlannedJob, ReadSecret, Ref, RepositorySettings, TASK_KIND,
+    job::{JOBS_MAX, JobSettings, NAME_BYTES_MAX, Secrets, check_target, milliseconds},
     job_list::JobList,
+    pattern::{self, Match},
     plan::plan,
-    reference::{check_branches, check_tags},
+    reference::Selector,
     secret,
+    trust::Pool,
 };
-use crate::TASK_KIND;
 
 /// The default limit of `attempts_max` and `losses_max`, each of which multiplies a job's time.
 const ATTEMPTS_MAX: u32 = 3;
@@ -29,6 +32,8 @@ const ATTEMPTS_MAX: u32 = 3;
 pub struct Policy {
     pub(super) jobs: JobList,
     grants: Vec<Grant>,
+    /// The workers for untrusted jobs, of all the node's repositories.
+    pub(super) untrusted: BTreeSet<Pool>,
 }
 
 /// `[[repository.allow]]`
@@ -41,6 +46,7 @@ pub(super) struct Grant {
     pub(super) secrets: BTreeMap<String, PathBuf>,
     labels: BTreeSet<String>,
     required_labels: Option<BTreeSet<String>>,
+    targets: BTreeSet<String>,
     sizes: BTreeSet<String>,
     networks: Vec<Network>,
     nested_virtualization: bool,
@@ -78,7 +84,10 @@ impl Policy {
             .clone()
             .filter(|it| url.is_none_or(|url| url.identity() == it.url.identity()));
         match Vec::from_iter(chosen)[..] {
-            [only] => Ok((only.jobs_file.clone().unwrap_or_default(), Self::new(only)?)),
+            [only] => Ok((
+                only.jobs_file.clone().unwrap_or_default(),
+                Self::new(only, all)?,
+            )),
             [] if url.is_none() => Err("no [[repository]] has a jobs_file".into()),
             _ => Err(format!(
                 "--repo must name one of the repositories with a jobs_file: {}",
@@ -87,7 +96,19 @@ impl Policy {
         }
     }
 
-    pub(super) fn new(settings: &RepositorySettings) -> Result<Self, String> {
+    /// `all` are the node's repositories, which share their workers.
+    pub(super) fn new(
+        settings: &RepositorySettings,
+        all: &[RepositorySettings],
+    ) -> Result<Self, String> {
+        let valid = all.iter().filter_map(|it| Self::alone(it).ok());
+        Ok(Self {
+            untrusted: valid.flat_map(|it| it.untrusted_pools()).collect(),
+            ..Self::alone(settings)?
+        })
+    }
+
+    fn alone(settings: &RepositorySettings) -> Result<Self, String> {
         let check = |job: &JobSettings| match job.secrets {
             Some(Secrets::Names(_)) => Err((
                 "secrets",
@@ -95,7 +116,8 @@ impl Policy {
             )),
             _ => Ok(()),
         };
-        let jobs = JobList::new(&settings.jobs, 0, check).map_err(|error| error.to_string())?;
+        let jobs = JobList::new(&settings.jobs, &JobList::default(), check)
+            .map_err(|error| error.to_string())?;
         match &settings.jobs_file {
             Some(path) => check_jobs_file(path, &jobs)?,
             None if settings.jobs.is_empty() => {
@@ -113,17 +135,18 @@ impl Policy {
         Ok(Self {
             jobs,
             grants: settings.grants.clone(),
+            untrusted: BTreeSet::new(),
         })
     }
 
     /// Checks that each secret can be read, and that those of the node's jobs fit into them.
-    pub(super) fn check_secrets(&self) -> Result<(), String> {
+    pub(super) fn check_secrets(&self, read: ReadSecret<'_>) -> Result<(), String> {
         for (name, file) in self.grants.iter().flat_map(|grant| &grant.secrets) {
-            secret(&format!("allow.secrets.{name}"), file)?;
+            secret(&format!("allow.secrets.{name}"), file, read)?;
         }
         let check = |job: &JobSettings| {
             let mut payload = job.payload(&Commit::example(Ref::Branch("main".into())))?;
-            payload.secret_environment = read_secrets(&secret_files(job))?;
+            payload.secret_environment = read_secrets(&secret_files(job), read)?;
             job.spec(&payload, job.labels(false))
         };
         for job in self.jobs.iter() {
@@ -132,21 +155,70 @@ impl Policy {
         Ok(())
     }
 
+    /// Says where the tables grant less than they seem to, and what to write.
+    pub fn warnings(&self) -> BTreeSet<String> {
+        let mut found =
+            BTreeSet::from_iter(self.examples().filter_map(|it| pattern::mistake(it.name())));
+        let jobs = self.jobs.iter().filter(|job| !job.secrets().is_empty());
+        let giving = self
+            .grants
+            .iter()
+            .map(Grant::selector)
+            .chain(jobs.map(JobSettings::selector));
+        for selector in giving {
+            let all = Vec::from_iter(selector.examples());
+            for name in all
+                .iter()
+                .map(Ref::name)
+                .filter(|it| pattern::mistake(it).is_none())
+            {
+                let wide =
+                    pattern::widened(name).filter(|wide| all.iter().all(|it| it.name() != wide));
+                found.extend(wide.map(|wide| {
+                    format!(
+                        "{} grants nothing across a /; add {} if the forge protects those refs too",
+                        quoted(name),
+                        quoted(&wide)
+                    )
+                }));
+            }
+        }
+        for pool in self.untrusted_pools() {
+            found.insert(format!("workers with the labels {} run untrusted jobs, so other jobs need a worker without them", listed(&pool.labels)));
+        }
+        let pools = self.pools();
+        let of_forks = pools
+            .iter()
+            .find(|(it, pool)| it.is_fork() && !pool.labels.is_empty());
+        for (reference, pool) in &pools {
+            if !pool.secrets.is_empty() && of_forks.is_some_and(|(_, it)| it.labels == pool.labels)
+            {
+                found.insert(format!("{reference} has secrets, and the workers of forks; give it other required_labels"));
+            }
+            found.extend(self.check_pool(pool, reference).err());
+        }
+        found
+    }
+
     /// Returns the node's own jobs for a commit. Their definition is their permission, except for
-    /// submodules, whose addresses are in the commit.
-    pub fn plan(&self, commit: &Commit) -> Vec<PlannedJob> {
+    /// their workers, and for submodules, whose addresses are in the commit.
+    pub(super) fn plan(&self, commit: &Commit) -> Vec<PlannedJob> {
         let reference = &commit.reference;
-        plan(&self.jobs, commit, |job| {
-            Ok(Permit {
-                secrets: match reference.is_fork() {
-                    true => BTreeMap::new(),
-                    false => secret_files(job),
+        plan(Vec::new(), &self.jobs, commit, |job| {
+            let secrets = own_secrets(job, reference)?;
+            let required_labels = self.own_required_labels(reference)?;
+            self.confined(
+                job,
+                reference,
+                Permit {
+                    secrets,
+                    required_labels,
+                    submodule_sources: self.submodule_sources(job, reference)?,
+                    nested_virtualization: job.nested_virtualization,
+                    has_push_id: !job.suits_older_workers(),
+                    ..Permit::default()
                 },
-                submodule_sources: self.submodule_sources(job, reference)?,
-                nested_virtualization: job.nested_virtualization,
-                has_push_id: !job.suits_older_workers(),
-                ..Permit::default()
-            })
+            )
         })
     }
 
@@ -156,13 +228,22 @@ impl Policy {
         job: &JobSettings,
         reference: &Ref,
     ) -> Result<Permit, String> {
-        let grants = || self.grants_for(reference);
-        let require =
-            |what: String, key: &str, allows: &dyn Fn(&Grant) -> bool| match grants().any(allows) {
-                true => Ok(()),
-                false => Err(denial(reference, &what, key)),
-            };
-        let required_labels = self.required_labels(reference)?;
+        let require = |what: String, key: &str, allows: &dyn Fn(&Grant) -> bool| match self
+            .grants_for(reference)
+            .any(allows)
+        {
+            true => Ok(()),
+            false => Err(self.denial(reference, &what, key, allows)),
+        };
+        let required_labels = self.required_labels(reference)?.ok_or_else(|| {
+let problem = format!("the node's [[repository.allow]] sets required_labels, but not for {reference}; [] allows any worker");
+self.advised(reference, &problem, &|it| it.required_labels.is_some())
+})?;
+        if let Some(target) = &job.target {
+            require(format!("the target {}", quoted(target)), "targets", &|it| {
+                it.targets.iter().any(|it| it.eq_ignore_ascii_case(target))
+            })?;
+        }
         for label in job
             .own_labels(reference.is_fork())
             .difference(&required_labels)
@@ -186,21 +267,20 @@ impl Policy {
                 it.nested_virtualization
             })?;
         }
-        let time_limit_ms = grants()
-            .filter_map(|it| it.time_limit_ms().ok()?)
-            .max()
-            .unwrap_or(TIME_LIMIT_MS);
+        let time_of = |it: &Grant| it.time_limit_ms().ok()?;
+        let time_limit_ms = self.limit(reference, TIME_LIMIT_MS, &time_of);
         if milliseconds("time_limit", job.time_limit.as_deref())? > Some(time_limit_ms) {
             let what = format!("more than {}", show(Duration::from_millis(time_limit_ms)));
-            return Err(denial(reference, &what, "time_limit"));
+            return Err(self.denial(reference, &what, "time_limit", &|it| {
+                time_of(it) > Some(time_limit_ms)
+            }));
         }
-        let attempts_max = grants()
-            .filter_map(|it| it.attempts_max)
-            .max()
-            .unwrap_or(ATTEMPTS_MAX);
+        let attempts_max = self.limit(reference, ATTEMPTS_MAX, &|it| it.attempts_max);
         if job.attempts_max.max(job.losses_max) > Some(attempts_max) {
             let what = format!("attempts_max or losses_max above {attempts_max}");
-            return Err(denial(reference, &what, "attempts_max"));
+            return Err(self.denial(reference, &what, "attempts_max", &|it| {
+                it.attempts_max > Some(attempts_max)
+            }));
         }
         // Through a shared cache, the file could change what the node's own job runs.
         let mut caches = self.jobs.iter().flat_map(|own| own.caches.keys());
@@ -214,37 +294,67 @@ impl Policy {
             .secrets()
             .into_iter()
             .map(|(variable, name)| Ok((variable, self.secret_file(&name, reference)?)));
-        Ok(Permit {
-            secrets: secrets.collect::<Result<_, String>>()?,
-            required_labels,
-            submodule_sources: self.submodule_sources(job, reference)?,
-            time_limit_ms: Some(time_limit_ms),
-            attempts_max: Some(attempts_max),
-            ..Permit::for_file(job)
-        })
+        self.confined(
+            job,
+            reference,
+            Permit {
+                secrets: secrets.collect::<Result<_, String>>()?,
+                required_labels,
+                submodule_sources: self.submodule_sources(job, reference)?,
+                time_limit_ms: Some(time_limit_ms),
+                attempts_max: Some(attempts_max),
+                ..Permit::for_file(job)
+            },
+        )
     }
 
     fn grants_for(&self, reference: &Ref) -> impl Iterator<Item = &Grant> {
         self.grants
             .iter()
-            .filter(move |it| reference.is_selected(&it.branches, &it.tags, it.forks))
+            .filter(move |it| it.selector().matches(reference) == Match::Narrow)
     }
 
-    /// The first table that sets them decides. A user who can push may choose any other ref, so
-    /// once a branch or a tag is confined, every ref needs a decision.
-    fn required_labels(&self, reference: &Ref) -> Result<BTreeSet<String>, String> {
-        let confines_pushes = |it: &Grant| {
-            it.required_labels.is_some() && !(it.branches.is_empty() && it.tags.is_empty())
+    /// Returns the highest limit of the ref's tables. One that nearly matches can only lower it.
+    fn limit<T: Copy + Ord>(
+        &self,
+        reference: &Ref,
+        default: T,
+        of: &dyn Fn(&Grant) -> Option<T>,
+    ) -> T {
+        let default = match reference.is_fork() {
+            true => default.min(self.limit(&Ref::any_branch(), default, of)),
+            false => default,
         };
-        match self
-            .grants_for(reference)
-            .find_map(|it| it.required_labels.clone())
-        {
-            None if self.grants.iter().any(confines_pushes) => Err(format!(
-                "the node's [[repository.allow]] sets required_labels, but not for {reference}; [] allows any worker"
-            )),
-            labels => Ok(labels.unwrap_or_default()),
-        }
+        let highest = |least| {
+            let grants = self
+                .grants
+                .iter()
+                .filter(|it| it.selector().matches(reference) >= least);
+            grants.filter_map(of).max().unwrap_or(default)
+        };
+        highest(Match::Narrow)
+            .min(highest(Match::Wide))
+            .min(highest(Match::Unknown))
+    }
+
+    fn denial(
+        &self,
+        reference: &Ref,
+        what: &str,
+        key: &str,
+        allows: &dyn Fn(&Grant) -> bool,
+    ) -> String {
+        let problem = format!(
+            "{reference} may not use {what}; see `{key}` in the node's [[repository.allow]]"
+        );
+        self.advised(reference, &problem, allows)
+    }
+
+    /// Adds what to write if a table nearly matches. That comes first, since a status is short.
+    fn advised(&self, reference: &Ref, problem: &str, allows: &dyn Fn(&Grant) -> bool) -> String {
+        let mut grants = self.grants.iter().filter(|it| allows(it));
+        let advice = grants.find_map(|it| it.selector().advice(reference));
+        advice.map_or_else(|| problem.into(), |advice| format!("{advice}: {problem}"))
     }
 
     fn secret_file(&self, name: &str, reference: &Ref) -> Result<PathBuf, String> {
@@ -252,9 +362,11 @@ impl Policy {
         let mut files = self
             .grants_for(reference)
             .filter_map(|it| it.secrets.get(name));
-        let file = files
-            .next()
-            .ok_or_else(|| denial(reference, &what, "secrets"))?;
+        let file = files.next().ok_or_else(|| {
+            self.denial(reference, &what, "secrets", &|it| {
+                it.secrets.contains_key(name)
+            })
+        })?;
         match files.all(|other| other == file) {
             true => Ok(file.clone()),
             false => Err(format!(
@@ -273,7 +385,11 @@ impl Policy {
                 .flat_map(|it| it.submodules.clone()),
         );
         match job.checkout.submodules {
-            true if sources.is_empty() => Err(denial(reference, "submodules", "submodules")),
+            true if sources.is_empty() => {
+                Err(self.denial(reference, "submodules", "submodules", &|it| {
+                    !it.submodules.is_empty()
+                }))
+            }
             true => Ok(Some(sources)),
             false => Ok(None),
         }
@@ -281,6 +397,14 @@ impl Policy {
 }
 
 impl Grant {
+    fn selector(&self) -> Selector<'_> {
+        Selector {
+            branches: &self.branches,
+            tags: &self.tags,
+            forks: self.forks,
+        }
+    }
+
     fn check(&self) -> Result<(), String> {
         if self.branches.is_empty() && self.tags.is_empty() && !self.forks {
             return Err(
@@ -297,8 +421,8 @@ impl Grant {
                 quoted(name)
             ));
         }
-        check_branches(&self.branches)?;
-        check_tags(&self.tags)?;
+        pattern::check(&self.branches, &self.tags).map_err(|(_, problem)| problem)?;
+        self.targets.iter().try_for_each(|it| check_target(it))?;
         let required_labels = self.required_labels.clone().unwrap_or_default();
         self.labels
             .union(&required_labels)
@@ -329,8 +453,16 @@ impl Permit {
     }
 }
 
-fn denial(reference: &Ref, what: &str, key: &str) -> String {
-    format!("{reference} may not use {what}; see `{key}` in the node's [[repository.allow]]")
+/// The patterns of a node's own job are also the grant of its secrets.
+fn own_secrets(job: &JobSettings, reference: &Ref) -> Result<BTreeMap<String, PathBuf>, String> {
+    let files = secret_files(job);
+    match job.selector().advice(reference) {
+        _ if reference.is_fork() || files.is_empty() => Ok(BTreeMap::new()),
+        Some(advice) => Err(format!(
+            "{advice}: {reference} may not use the secrets of this [[repository.job]]"
+        )),
+        None => Ok(files),
+    }
 }
 
 /// Only for the node's own jobs, whose secrets are paths.
@@ -343,10 +475,16 @@ fn secret_files(job: &JobSettings) -> BTreeMap<String, PathBuf> {
 
 pub(super) fn read_secrets(
     files: &BTreeMap<String, PathBuf>,
+    read: ReadSecret<'_>,
 ) -> Result<BTreeMap<String, String>, String> {
     files
         .iter()
-        .map(|(name, file)| Ok((name.clone(), secret(&format!("secrets.{name}"), file)?)))
+        .map(|(name, file)| {
+            Ok((
+                name.clone(),
+                secret(&format!("secrets.{name}"), file, read)?,
+            ))
+        })
         .collect()
 }
 

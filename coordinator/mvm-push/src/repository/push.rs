@@ -23,16 +23,23 @@ pub struct Push {
     pub updated_ms: Option<i64>,
     /// The name of the branch or the tag, or `pull/NUMBER` for a fork.
     pub branch: String,
+    /// Whether it is of a fork's pull request.
     pub fork: bool,
+    /// Whether `branch` names a tag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tag: bool,
     /// The first line of the commit's message, or the title of a pull request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// The author of the commit, or of the pull request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
+    /// The number of the pull request whose event this is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull_request: Option<u64>,
+    /// Whether it has removed commits from the ref, if the forge reports that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forced: Option<bool>,
 }
 
 impl Push {
@@ -49,10 +56,12 @@ impl Push {
             message: None,
             author: None,
             pull_request: None,
+            forced: None,
         }
     }
 
     /// Takes the message and the author from a commit in a webhook or in a forge's API.
+    #[must_use]
     pub fn with_commit(self, commit: &Value) -> Self {
         let author = commit["author"]["name"]
             .as_str()
@@ -60,6 +69,8 @@ impl Push {
         self.described(commit["message"].as_str(), author)
     }
 
+    /// Sets the message and the author, each cut to its first line.
+    #[must_use]
     pub fn described(self, message: Option<&str>, author: Option<&str>) -> Self {
         Self {
             message: message.and_then(first_line),

@@ -1,12 +1,14 @@
-//! The commit that jobs are planned for, and the patterns that select its ref.
+//! The commit that jobs are planned for, and its ref.
 
 use std::fmt;
 
-use glob::Pattern;
 use mvm_job_core::{MachineJob, RepositoryUrl};
 use mvm_text::quoted;
 
-use super::{NO_COMMIT, Push};
+use super::{
+    NO_COMMIT, Push,
+    pattern::{Match, advice},
+};
 
 /// The ref of a push. A pattern for one kind never matches a name of another.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -44,15 +46,48 @@ impl Ref {
         matches!(self, Self::Fork(_))
     }
 
-    pub(super) fn is_selected(&self, branches: &[String], tags: &[String], forks: bool) -> bool {
-        let (patterns, name) = match self {
-            Self::Branch(name) => (branches, name),
-            Self::Tag(name) => (tags, name),
-            Self::Fork(_) => return forks,
-        };
-        patterns
-            .iter()
-            .any(|pattern| Pattern::new(pattern).is_ok_and(|it| it.matches(name)))
+    /// Stands for a branch that no pattern but `*` selects.
+    pub(super) fn any_branch() -> Self {
+        Self::Branch("*".into())
+    }
+
+    pub(super) fn name(&self) -> &str {
+        let (Self::Branch(name) | Self::Tag(name) | Self::Fork(name)) = self;
+        name
+    }
+}
+
+/// The refs that a job or a grant names.
+#[derive(Clone, Copy)]
+pub(super) struct Selector<'a> {
+    pub(super) branches: &'a [String],
+    pub(super) tags: &'a [String],
+    pub(super) forks: bool,
+}
+
+impl Selector<'_> {
+    pub(super) fn matches(self, reference: &Ref) -> Match {
+        match reference {
+            Ref::Branch(name) => Match::of(self.branches, name),
+            Ref::Tag(name) => Match::of(self.tags, name),
+            Ref::Fork(_) if self.forks => Match::Narrow,
+            Ref::Fork(_) => Match::No,
+        }
+    }
+
+    /// Says what to write for a ref that it nearly matches.
+    pub(super) fn advice(self, reference: &Ref) -> Option<String> {
+        match reference {
+            Ref::Branch(name) => advice(self.branches, name),
+            Ref::Tag(name) => advice(self.tags, name),
+            Ref::Fork(_) => None,
+        }
+    }
+
+    /// Returns a ref for each pattern, with the pattern as its name.
+    pub(super) fn examples(self) -> impl Iterator<Item = Ref> {
+        let branches = self.branches.iter().cloned().map(Ref::Branch);
+        branches.chain(self.tags.iter().cloned().map(Ref::Tag))
     }
 }
 
@@ -101,26 +136,4 @@ impl Commit {
             ..MachineJob::default()
         }
     }
-}
-
-pub(super) fn check_branches(patterns: &[String]) -> Result<(), String> {
-    check_patterns("branch", "refs/heads/", patterns)
-}
-
-pub(super) fn check_tags(patterns: &[String]) -> Result<(), String> {
-    check_patterns("tag", "refs/tags/", patterns)
-}
-
-fn check_patterns(kind: &str, prefix: &str, patterns: &[String]) -> Result<(), String> {
-    for pattern in patterns {
-        if pattern.starts_with("refs/") {
-            return Err(format!(
-                "write the {kind} {} without {prefix}",
-                quoted(pattern)
-            ));
-        }
-        Pattern::new(pattern)
-            .map_err(|error| format!("{kind} pattern {}: {}", quoted(pattern), error.msg))?;
-    }
-    Ok(())
 }

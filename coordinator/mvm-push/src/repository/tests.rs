@@ -1,12 +1,13 @@
 //! Plans, permissions and mistakes, as tables.
 
-use std::{collections::BTreeSet, fs};
+mod trust;
+
+use std::{collections::BTreeSet, io, path::Path};
 
 use expect_test::{expect, expect_file};
 use mvm_job_core::MachineJob;
 use mvm_queue_core::{JobId, JobSpec};
 use serde_json::json;
-use tempfile::NamedTempFile;
 
 use super::{JOBS_FILE_BYTES_MAX, JobsFile, PlannedJob, Repository, file::Document};
 
@@ -15,20 +16,12 @@ const PAGE: &str = include_str!("../../../../docs/job-file.md");
 
 struct Node {
     repository: Repository,
-    secret: NamedTempFile,
 }
 
 impl Node {
-    /// `SECRET` in the settings is a file with a secret.
     fn new(settings: &str) -> Result<Self, String> {
-        let secret = NamedTempFile::new().unwrap();
-        fs::write(&secret, "hush").unwrap();
-        let text = format!(
-            "forge = 'gitea'\nurl = 'https://h/a/b'\nwebhook_secret_file = SECRET\ntoken_file = SECRET\n{settings}"
-        );
-        let text = text.replace("SECRET", &format!("'{}'", secret.path().display()));
-        let repository = Repository::new(toml::from_str(&text).unwrap(), Some("https://ci"))?;
-        Ok(Self { repository, secret })
+        let repository = repositories(&[settings])?.remove(0);
+        Ok(Self { repository })
     }
 
     /// `reference` is a kind and a name, such as `tag v1`.
@@ -53,7 +46,23 @@ impl Node {
         self.plan(reference, Some(&file))
             .last()
             .unwrap()
-            .spec(&push_id(), Vec::new())
+            .spec(&push_id(), Vec::new(), &|_| Ok("newer".into()))
+    }
+}
+
+/// `SECRET` in the tables is a file with a secret.
+fn repositories(tables: &[&str]) -> Result<Vec<Repository>, String> {
+    let all = tables.iter().zip('b'..).map(|(keys, name)| {
+let text = format!("forge = 'gitea'\nurl = 'https://h/a/{name}'\nwebhook_secret_file = SECRET\ntoken_file = SECRET\n{keys}");
+toml::from_str(&text.replace("SECRET", "'/secret'")).unwrap()
+});
+    Repository::all(all.collect(), Some("https://ci"), &read)
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    match path.ends_with("missing") {
+        true => Err(io::ErrorKind::NotFound.into()),
+        false => Ok("hush".into()),
     }
 }
 
@@ -124,15 +133,23 @@ fn jobs_follow_all_shards_of_their_needs() {
         notify ["lint"] false
     "#]]
     .assert_eq(&String::from_iter(lines));
-    let shard = plan[2].spec(&push_id(), vec![JobId("B".into())]).unwrap();
+    let shard = plan[2]
+        .spec(&push_id(), vec![JobId("B".into())], &read)
+        .unwrap();
     assert_eq!(
         json!(["name", "shard", "push", "inputs"].map(|field| &shard.payload[field])),
         json!(["test (2/2)", { "index": 2, "count": 2 }, "P", ["B"]])
     );
-    assert_eq!(plan[3].spec(&push_id(), Vec::new()).unwrap().losses_max, 1);
+    assert_eq!(
+        plan[3]
+            .spec(&push_id(), Vec::new(), &read)
+            .unwrap()
+            .losses_max,
+        1
+    );
     assert_eq!(
         node.plan("tag v1", Some(&file))[0]
-            .spec(&push_id(), Vec::new())
+            .spec(&push_id(), Vec::new(), &read)
             .unwrap_err(),
         r#"it needs "test", which does not run for the tag "v1""#
     );
@@ -189,9 +206,8 @@ fn no_other_key_widens_a_grant() {
         "{FILE}{own}[[allow]]\nbranches = ['*']\nforks = true\nlabels = ['open']\nsizes = ['small']"
     ))
     .unwrap();
-    let path = format!("secrets.KEY = '{}'", node.secret.path().display());
     for (reference, keys, reason) in [
-        ("branch a", path.as_str(), "not paths"),
+        ("branch a", "secrets.KEY = '/secret'", "not paths"),
         ("branch a", "secrets = ['OWN']", "the secret \"OWN\""),
         ("branch a", "labels = ['size:large']", "reserved"),
         ("branch a", "labels = ['mvm-ci.push']", "reserved"),
@@ -202,7 +218,6 @@ fn no_other_key_widens_a_grant() {
         ),
         ("branch a", "size = 'open'", "the size \"open\""),
         ("branch a", "caches.tools = 'a'", "belongs to"),
-        ("branch a", "needs = ['own']", "does not define"),
         ("branch a", "[[allow]]", "unknown key"),
         (
             "fork pull/1",
@@ -252,7 +267,6 @@ fn grants_add_up_and_secrets_are_read_at_each_use() {
          [[allow]]\ntags = ['v2']\nsecrets.KEY = 'Cargo.toml'"
     ))
     .unwrap();
-    fs::write(&node.secret, "newer").unwrap();
     let keys =
         "secrets.TOKEN = 'KEY'\ncheckout.submodules = true\npull = true\ngrace_period = '2s'";
     let payload = node.spec("tag v1", keys).unwrap().payload;
@@ -280,7 +294,7 @@ fn a_configured_job_keeps_the_released_payload_and_needs_a_grant_for_submodules(
     let node = Node::new(&(job("a", "") + &job("b", "checkout.submodules = true"))).unwrap();
     let plan = node.plan("branch main", None);
     assert_eq!(
-        plan[0].spec(&push_id(), Vec::new()).unwrap().payload,
+        plan[0].spec(&push_id(), Vec::new(), &read).unwrap().payload,
         json!({
             "name": "a", "image": "a", "command": ["true"], "network": "none",
             "repository": "https://h/a/b", "revision": "abc", "branch": "main",
@@ -315,7 +329,7 @@ fn an_unusable_file_is_one_refused_job_beside_the_configured_ones() {
         let plan = node.plan("branch main", file.as_deref());
         assert_eq!(names(&plan), ["own (1/1)", "ci.toml"]);
         assert_eq!(plan[0].refusal, None);
-        let error = plan[1].spec(&push_id(), Vec::new()).unwrap_err();
+        let error = plan[1].spec(&push_id(), Vec::new(), &read).unwrap_err();
         assert!(error.len() <= 1000 && !error.contains('\0'), "{error}");
         MachineJob::parse(&plan[1].placeholder(&push_id()).payload).unwrap();
     }
@@ -344,6 +358,10 @@ fn mistakes_in_a_file_have_their_line() {
         job("a", "branches = ['!main']"),
         job("a", "grace_period = 'soon'"),
         job("a", "secrets = ['A']\nenvironment.A = ''"),
+        job("a", "target = 'a'"),
+        job("a", "deployment = true\ntarget = 'a b'"),
+        job("a", "pull =\u{a0}true"),
+        job("a", "name = '\u{a0}'"),
     ];
     let errors = files.map(|file| JobsFile::parse("f", file.as_bytes(), None).unwrap_err());
     expect![[r#"
@@ -365,7 +383,25 @@ fn mistakes_in_a_file_have_their_line() {
         f:5: job "a": write the tag "refs/tags/v1" without refs/tags/
         f:5: job "a": the pattern "!main" cannot be a negation or a regular expression; use *, ? and [...]
         f:5: job "a": grace_period: "soon" is not a duration such as 30ms, 1m 30s or 7d
-        f:2: job "a": A is both a variable and a secret"#]].assert_eq(&errors.join("\n"));
+        f:2: job "a": A is both a variable and a secret
+        f:5: job "a": `target` needs deployment = true
+        f:6: job "a": the target "a b" must have 1 to 100 letters, digits or any of -_./
+        f:5: U+00A0 is a non-breaking or invisible space; use a plain one
+        f:5: duplicate key"#]].assert_eq(&errors.join("\n"));
+}
+
+#[test]
+fn literal_text_that_looks_special_gets_a_warning() {
+    for (keys, count) in [
+        (
+            "environment.PATH = '$PATH:/x'\nartifacts = ['!dist/*.map']",
+            2,
+        ),
+        ("environment.A = '^a$'\nartifacts = ['dist/[!a]*']", 0),
+    ] {
+        let file = JobsFile::parse("f", job("a", keys).as_bytes(), None).unwrap();
+        assert_eq!(file.warnings(None).len(), count);
+    }
 }
 
 #[test]

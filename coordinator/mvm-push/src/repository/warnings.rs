@@ -6,11 +6,10 @@ use mvm_text::quoted;
 use super::{
     Commit, Ref,
     job::{Command, JobSettings},
+    pattern::mistake,
 };
 
 const SHELLS: [&str; 6] = ["sh", "ash", "bash", "dash", "ksh", "zsh"];
-/// `.*` alone is no sign, since `v1.*` is a good pattern.
-const REGEX_SIGNS: [&str; 9] = ["]+", ".+", "/.*", "-.*", "\\", "|", "$", "{", " "];
 
 pub(super) fn warnings(job: &JobSettings, machines: Option<&Machines>) -> Vec<String> {
     let mut found = Vec::new();
@@ -28,11 +27,26 @@ pub(super) fn warnings(job: &JobSettings, machines: Option<&Machines>) -> Vec<St
         }
         Command::Script(_) | Command::Words(_) => {}
     }
-    for pattern in job.branches.iter().chain(&job.tags).flatten() {
-        if pattern.starts_with(".*") || REGEX_SIGNS.iter().any(|sign| pattern.contains(sign)) {
+    found.extend(
+        job.selector()
+            .examples()
+            .filter_map(|it| mistake(it.name())),
+    );
+    for (name, value) in &job.environment {
+        let is_variable = |rest: &str| {
+            rest.starts_with(|it: char| it.is_ascii_alphabetic() || "_{(".contains(it))
+        };
+        if value.starts_with("~/") || value.split('$').skip(1).any(is_variable) {
             found.push(format!(
-                "the pattern {} looks like a regular expression or a list; only *, ? and [...] are special",
-                quoted(pattern)
+                "$ and ~ are not expanded in the variable {name}; export it in the command"
+            ));
+        }
+    }
+    for path in &job.artifacts {
+        if path.starts_with(['!', '~']) || path.contains(['$', '{']) {
+            found.push(format!(
+                "the artifact {} cannot exclude or expand; !, ~, $ and braces are literal",
+                quoted(path)
             ));
         }
     }

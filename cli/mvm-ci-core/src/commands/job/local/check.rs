@@ -5,7 +5,7 @@ use std::{io, process::ExitCode};
 use mvm_job_core::Machines;
 use mvm_node_core::{
     config::read_file,
-    repository::{Commit, PlannedJob, Policy, Ref},
+    repository::{Commit, JobsFile, PlannedJob, Policy, Ref},
 };
 use mvm_text::{counted, listed};
 use serde_json::json;
@@ -33,10 +33,16 @@ pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<Exit
         machines,
     } = node(arguments)?;
     let project = Project::find(arguments.file.as_deref(), jobs_file.as_deref());
-    let file = project.jobs(policy.as_ref())?;
+    let file = project.jobs(|name, bytes| {
+        JobsFile::parse(name, bytes, policy.as_ref()).map_err(|problem| {
+            match policy.is_none() && JobsFile::parse_alone(name, bytes).is_ok() {
+                true => format!("{problem} (pass --config if it is a job of the node)"),
+                false => problem,
+            }
+        })
+    })?;
     let commit = Commit::example(project.reference(&arguments.reference));
-    let mut plan = Vec::from_iter(policy.iter().flat_map(|policy| policy.plan(&commit)));
-    plan.extend(file.plan(&commit));
+    let plan = file.plan(&commit);
     ignore_broken_pipe(print_notice(&format!(
         "{} is valid; {} gets {}{}",
         project.file.display(),
@@ -54,13 +60,16 @@ pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<Exit
     let mut output = io::stdout().lock();
     ignore_broken_pipe(if json {
         plan.iter().try_for_each(|job| {
-            let line = json!({
+            let mut line = json!({
                 "name": job.name,
                 "needs": job.needs,
                 "always": job.always,
                 "deployment": job.deployment,
                 "refusal": job.refusal,
             });
+            if let Some(target) = &job.target {
+                line["target"] = json!(target);
+            }
             json_line(&mut output, &line)
         })
     } else {
@@ -109,7 +118,11 @@ fn node(arguments: &CheckJobsArgs) -> CommandResult<Node> {
 }
 
 fn row(job: &PlannedJob) -> Vec<Cell> {
-    let verb = if job.deployment { "deploys" } else { "runs" };
+    let verb = match &job.target {
+        Some(target) => &format!("deploys to {target}"),
+        None if job.deployment => "deploys",
+        None => "runs",
+    };
     let (runs, needs) = (Cell::new(verb, CellStyle::Good), listed(&job.needs));
     let (state, detail) = match &job.refusal {
         Some(reason) => (Cell::new("refused", CellStyle::Bad), reason.clone()),

@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_node_core::repository::{JOBS_FILE_BYTES_MAX, JobsFile, Policy, Ref};
+use mvm_node_core::repository::{JOBS_FILE_BYTES_MAX, Ref};
 
 use self::git::Git;
 pub(super) use self::{check::check, run::run};
@@ -45,7 +45,7 @@ impl Project {
         Self { file, root }
     }
 
-    fn jobs<'a>(&self, policy: Option<&'a Policy>) -> CommandResult<JobsFile<'a>> {
+    fn jobs<T>(&self, parse: impl FnOnce(&str, &[u8]) -> Result<T, String>) -> CommandResult<T> {
         let mut bytes = Vec::new();
         File::open(&self.file)
             .and_then(|file| {
@@ -57,7 +57,7 @@ impl Project {
                 path: self.file.clone(),
                 error,
             })?;
-        JobsFile::parse(&self.file.to_string_lossy(), &bytes, policy).map_err(usage)
+        parse(&self.file.to_string_lossy(), &bytes).map_err(usage)
     }
 
     fn reference(&self, flags: &RefArgs) -> Ref {

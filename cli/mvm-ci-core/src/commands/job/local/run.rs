@@ -16,7 +16,7 @@ use mvm_job_core::{
 use mvm_lab_core::container::images::Source as Image;
 use mvm_node_core::{
     config::read_file,
-    repository::{Commit, PlannedJob, Ref},
+    repository::{Commit, JobsFile, PlannedJob, Ref},
     worker::run_locally,
 };
 use mvm_queue_core::{FencingToken, JobId, JobSpec, Report};
@@ -50,7 +50,13 @@ const TOKEN: FencingToken = FencingToken(1);
 
 pub(crate) async fn run(arguments: &RunJobArgs, json: bool) -> CommandResult<ExitCode> {
     let project = Project::find(arguments.file.as_deref(), None);
-    let file = project.jobs(None)?;
+    let (file, missing) = project.jobs(JobsFile::parse_alone)?;
+    for need in missing {
+        notify(&format!(
+            "assuming that {} is a job of the node",
+            quoted(&need)
+        ));
+    }
     if file.names().all(|name| name != arguments.name) {
         return Err(usage(format!(
             "{} has no job {}; its jobs are {}",
