@@ -423,6 +423,7 @@ const PLAIN_COMMENTS: [&str; 14] = [
     "lab/mvm-property",
     "lab/mvm-suite",
     "lab/mvm-verdict",
+    "coordinator/mvm-push",
     "checker/mvm-queue-check",
     "lab/mvm-script",
     "subjects/mvm-selftest",

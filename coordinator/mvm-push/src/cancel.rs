@@ -2,35 +2,24 @@
 
 use mvm_queue_core::Job;
 
-use super::{
-    Jobs, Push,
-    keys::{Role, commit_of, ref_key},
+use crate::{
+    Push, World,
+    keys::{Role, revision_of},
+    repository::NO_COMMIT,
 };
-use crate::{repository::NO_COMMIT, store::Store};
 
-pub(super) const SUPERSEDED: &str = "superseded by a newer push";
+pub(crate) const SUPERSEDED: &str = "superseded by a newer push";
 
 /// A newer push spares deployments and their prerequisites. A deletion, or a move of a tag,
 /// withdraws the commit, and spares only the deployments that have begun. So does a force push, for
-/// each job and commit that `is_removed`.
-pub(super) async fn cancel_replaced<S: Store>(
-    jobs: &Jobs<'_, S>,
+/// each job that `is_removed`.
+pub(crate) async fn cancel_replaced(
+    world: &dyn World,
     push: &Push,
     is_replaced: impl Fn(&str) -> bool,
-    is_removed: impl Fn(&Job, &str) -> bool,
+    is_removed: impl Fn(&Job) -> bool,
 ) -> Result<(), String> {
-    let (ref_key, is_deleted) = (ref_key(push), push.revision == NO_COMMIT);
-    let replaced = |job: Job| {
-        let commit = commit_of(&job, &ref_key)?;
-        let is_removed = is_removed(&job, commit);
-        let is_withdrawn = is_deleted || push.tag || is_removed;
-        let is_spared = match Role::of(&job.spec, push) {
-            Role::Ordinary => false,
-            Role::Prerequisite => !is_withdrawn,
-            Role::Deployment => !is_withdrawn || job.claimed_by.is_some(),
-        };
-        (!is_spared && (is_removed || is_replaced(commit))).then_some(job.id)
-    };
+    let is_deleted = push.revision == NO_COMMIT;
     let reason = match is_deleted {
         true if push.fork => "the pull request was closed",
         true if push.tag => "the tag was deleted",
@@ -38,8 +27,16 @@ pub(super) async fn cancel_replaced<S: Store>(
         false => SUPERSEDED,
     };
     // A job comes before those that it needs, so their end does not start an `always` job.
-    for job in jobs.unfinished(replaced).await? {
-        jobs.cancel(job, reason.to_owned()).await?;
+    for job in world.unfinished(push).await? {
+        let is_removed = is_removed(&job);
+        if !is_removed && !is_replaced(revision_of(&job)) {
+            continue;
+        }
+        match (Role::of(&job.spec), is_deleted || push.tag || is_removed) {
+            (Role::Deployment | Role::Prerequisite, false) => {}
+            (Role::Deployment, true) => world.withdraw(job.id, reason.to_owned()).await?,
+            _ => world.cancel(job.id, reason.to_owned()).await?,
+        }
     }
     Ok(())
 }

@@ -2,41 +2,52 @@
 
 use std::collections::BTreeSet;
 
-use mvm_queue_core::{Filter, Job, JobId, JobState, UnixMillis};
+use mvm_queue_core::{Job, JobId, JobState, Lookup, UnixMillis};
 
-use super::{
-    Jobs, Push, TASK_KIND, Task,
+use crate::{
+    Kind, Push, TASK_KIND, Task, World,
     cancel::cancel_replaced,
-    contents::{self, Plan, described},
-    force_push::{contains, removed_commits, undeployed_commits},
+    force_push::{Comparison, unless_lagging},
     heads::{self, Head},
     history::History,
-    keys::{commit_of, is_rerun, job_key, ref_key},
-    refs::{self, Kind},
-    submit::submit_push,
+    holds,
+    keys::{is_rerun, job_key, ref_key, revision_of},
+    plan::Plan,
+    repository::{NO_COMMIT, PlannedJob, Repository},
+    submit::{has_file_error, submit_push},
     task::pull_request_cause,
 };
-use crate::{
-    repository::{NO_COMMIT, PlannedJob, Repository},
-    store::Store,
-};
 
-/// Longer than a task is retried.
-const REORDERED_WITHIN_MS: i64 = 24 * 3_600_000;
+/// The difference that is allowed for between the clocks of two nodes.
+const CLOCKS_DIFFER_MS: i64 = 600_000;
 /// Their backoff gives a forge's list 3 to 7 s to catch up with its webhooks.
-pub(super) const CONFIRMING_ATTEMPTS: i64 = 3;
+pub(crate) const CONFIRMING_ATTEMPTS: i64 = 3;
 
 /// Performs a [`Task::Dispatch`] or [`Task::Reconcile`], and returns the push's jobs.
-pub(super) async fn dispatch<S: Store>(
-    jobs: &Jobs<'_, S>,
+pub(crate) async fn dispatch(
+    world: &dyn World,
     repository: &Repository,
     id: &JobId,
     attempt: i64,
     task: &Task,
 ) -> Result<Vec<JobId>, String> {
     let (push, is_reconcile) = (task.push(), matches!(task, Task::Reconcile(_)));
-    let history = history(jobs, id, push).await?;
-    let asked = head(jobs, repository, push, &history).await;
+    holds::hold_all(world, push).await?;
+    let (received, recorded) = (
+        received(world, id).await?,
+        heads::recorded(world, repository, push).await?,
+    );
+    let mut commits = BTreeSet::from([push.revision.clone()]);
+    commits.extend(recorded.as_ref().map(|it| it.commit.clone()));
+    commits.extend(
+        world
+            .unfinished(push)
+            .await?
+            .iter()
+            .map(|job| revision_of(job).to_owned()),
+    );
+    let history = History::read(world, push, received, commits).await?;
+    let asked = head(world, repository, push, &history).await;
     let head = match asked.clone() {
         // Otherwise the push is unconfirmed, late or a reset, and must wait for the answer.
         Err(problem) if !is_reconcile && !history.has_left(&push.revision) => {
@@ -47,15 +58,8 @@ pub(super) async fn dispatch<S: Store>(
     };
     let is_head = |commit: &str| head.as_deref() == Some(commit);
     if is_reconcile && !is_head(&push.revision) {
-        return abandon(jobs, repository, id, attempt, push).await;
+        return abandon(world, repository, id, attempt, push).await;
     }
-    let recorded = match push.fork {
-        true => None,
-        false => heads::read(jobs, repository, Kind::Branch)
-            .await?
-            .branches
-            .remove(&push.branch),
-    };
     let started = recorded.as_ref().filter(|it| it.task.is_some());
     // A forge's list may lag one push behind its webhooks.
     let head_has_jobs = head != push.before && started.is_some_and(|it| is_head(&it.commit));
@@ -69,16 +73,26 @@ pub(super) async fn dispatch<S: Store>(
         && head.is_some()
         && head != push.before
         && !is_head(NO_COMMIT)
-        && follows(jobs, id, push, started).await?;
-    let plan = match is_current || is_next {
-        true => plan(jobs, repository, id, push).await?,
+        && follows(world, id, push, started).await?;
+    let mut plan = match is_current || is_next {
+        true => plan(world, repository, id, push).await?,
         false => Plan::default(),
     };
+    let tests_only = plan.jobs.iter().any(|job| job.deployment)
+        && !has_moved(world, repository, id, task, received, recorded.as_ref()).await?;
+    if tests_only {
+        tracing::info!(
+            branch = push.branch,
+            "the branch has not moved, so its deployments are left out"
+        );
+        plan.keep_tests();
+    }
+    let waiting = world.undeployed(push).await?;
     let deploys = plan.jobs.iter().any(|job| job.deployment);
-    let is_unlisted = head == push.before && !is_head(&push.revision);
+    let is_unlisted = head.is_some() && head == push.before && !is_head(&push.revision);
     // A reset that the list does not show yet has no plan, but may withdraw deployments.
-    if deploys || (is_unlisted && !undeployed_commits(jobs, push).await?.is_empty()) {
-        asked?;
+    if deploys || (!waiting.is_empty() && (is_unlisted || history.has_left(&push.revision))) {
+        asked.clone()?;
         let is_reset = is_head(&push.revision)
             && started.is_some_and(|it| !is_head(&it.commit))
             && history.has_left(&push.revision);
@@ -87,43 +101,80 @@ pub(super) async fn dispatch<S: Store>(
         }
     }
     let last = started.map(|it| it.commit.as_str());
-    let before = match history.has_left(&push.revision) {
-        // Without a webhook, a reset looks the same as a list that lags.
-        true if is_reconcile => None,
-        // The webhook of a force push in between may be lost.
-        false if is_head(&push.revision) => last.or(push.before.as_deref()),
-        _ => push.before.as_deref(),
-    };
-    let removed = match before.zip(head.as_deref()) {
-        Some((before, head)) => removed_commits(jobs, repository, push, before, head).await?,
-        None => BTreeSet::new(),
-    };
+    let newest = waiting.iter().find(|job| !is_rerun(job)).map(revision_of);
+    let before =
+        match is_head(&push.revision) && (is_reconcile || !history.has_left(&push.revision)) {
+            // The webhook of a force push in between may be lost.
+            true => last.or(newest).or(push.before.as_deref()),
+            false => push.before.as_deref(),
+        };
     // A rerun is deliberate if it follows this task, or an earlier report of the same push.
-    let is_removed = |job: &Job, commit: &str| {
-        removed.contains(commit) && !(is_rerun(job) && (job.id > *id || before != last))
-    };
-    cancel_replaced(jobs, push, is_replaced, is_removed).await?;
+    let is_concerned = |job: &Job| !(is_rerun(job) && (job.id > *id || before != last));
+    let mut comparison = Comparison::default();
+    if before.is_some_and(|it| it != NO_COMMIT) && push.revision != NO_COMMIT {
+        let change = Push {
+            before: before.map(String::from),
+            forced: push.forced.filter(|_| before == push.before.as_deref()),
+            ..push.clone()
+        };
+        let commits = waiting
+            .iter()
+            .filter(|job| is_concerned(job))
+            .map(|job| revision_of(job).to_owned())
+            .collect();
+        comparison = Comparison::ask(
+            world,
+            repository,
+            &change,
+            &unless_lagging(asked.clone(), &change, attempt),
+            commits,
+        )
+        .await;
+        comparison.follow_up(world, id, attempt, change).await?;
+    }
+    cancel_replaced(world, push, is_replaced, |job| {
+        is_concerned(job) && comparison.removes(job)
+    })
+    .await?;
     let starts = match head.as_deref().filter(|_| deploys) {
-        Some(head) if is_next => {
-            contains(jobs, repository, head, &push.revision).await != Some(false)
+        Some(_) if is_next => {
+            let own = Push {
+                before: None,
+                ..push.clone()
+            };
+            let comparison =
+                Comparison::ask(world, repository, &own, &asked, vec![push.revision.clone()]).await;
+            comparison.follow_up(world, id, attempt, own).await?;
+            comparison.removed.is_empty()
         }
         Some(head) => head == push.revision,
         None => is_current,
     };
     if !starts {
         if recorded.is_some_and(|it| is_replaced(&it.commit)) {
-            jobs.apply(vec![heads::change(
-                repository,
-                Kind::Branch,
-                &push.branch,
-                None,
-            )])
-            .await?;
+            world
+                .apply(vec![heads::change(
+                    repository,
+                    Kind::Branch,
+                    &push.branch,
+                    None,
+                )])
+                .await?;
         }
-        return abandon(jobs, repository, id, attempt, push).await;
+        return abandon(world, repository, id, attempt, push).await;
     }
-    match assign(jobs, repository, id, task, recorded, deploys).await? {
-        Some(owner) if owner != *id => return join(jobs, &owner, push).await,
+    match assign(world, repository, id, task, recorded, deploys, tests_only).await? {
+        Some(owner) if owner != *id => {
+            // A branch may be without a job file, but its pull request may not.
+            if let Some(path) = &repository.jobs_file
+                && plan.job(path).is_some()
+                && (attempt > 1 || !has_file_error(world, push, path).await?)
+            {
+                plan.jobs.retain(|job| job.name == *path);
+                submit_push(world, repository, id, push, &plan, |_| true).await?;
+            }
+            return join(world, &owner, push).await;
+        }
         Some(_) if !plan.jobs.is_empty() => {}
         _ => return Ok(Vec::new()),
     }
@@ -131,55 +182,73 @@ pub(super) async fn dispatch<S: Store>(
         true => |_| true,
         false => |job| job.deployment || job.needed_by_deployment,
     };
-    let push = described(jobs, repository, push).await;
-    submit_push(jobs, repository, id, &push, &plan, runs).await
+    let push = world.described(repository, push).await;
+    submit_push(world, repository, id, &push, &plan, runs).await
+}
+
+/// Returns whether an event shows that its branch has moved. Pull requests and a forge's test
+/// deliveries also name commits that have been there for long.
+async fn has_moved(
+    world: &dyn World,
+    repository: &Repository,
+    id: &JobId,
+    task: &Task,
+    received: UnixMillis,
+    recorded: Option<&Head>,
+) -> Result<bool, String> {
+    let push = task.push();
+    let is_request = push.pull_request.is_some();
+    Ok(match recorded {
+        Some(head) if head.task.as_ref() == Some(id) => !head.tests_only,
+        // A poll would find this change, but for the record that the event leaves.
+        Some(head) if head.commit != push.revision && !repository.poll_interval.is_zero() => true,
+        None if heads::are_complete(world, repository).await? => true,
+        _ if is_request || push.before.as_ref() == Some(&push.revision) => false,
+        _ => recorded
+            .is_none_or(|head| head.commit != push.revision || !head.is_older_than(received)),
+    })
 }
 
 /// Returns a push's plan. An unreadable jobs file is a problem of the repository.
-pub(super) async fn plan<S: Store>(
-    jobs: &Jobs<'_, S>,
+pub(crate) async fn plan(
+    world: &dyn World,
     repository: &Repository,
     task: &JobId,
     push: &Push,
 ) -> Result<Plan, String> {
-    let plan = contents::plan(jobs, repository, push).await;
-    plan.inspect_err(|problem| {
-        jobs.forges
-            .health
-            .set_failed_task(repository, Some((task, problem.as_str())))
-    })
+    let plan = crate::plan::plan(world, repository, push).await;
+    plan.inspect_err(|problem| world.set_problem(repository, Some((task, problem.as_str()))))
 }
 
 /// Ends a task whose commit is not the head. If an interrupted attempt has submitted some jobs, all
 /// get their statuses.
-pub(super) async fn abandon<S: Store>(
-    jobs: &Jobs<'_, S>,
+pub(crate) async fn abandon(
+    world: &dyn World,
     repository: &Repository,
     task: &JobId,
     attempt: i64,
     push: &Push,
 ) -> Result<Vec<JobId>, String> {
     // The forge may no longer have the commit, so the plan is read only if necessary.
-    if attempt == 1
-        || !recent_jobs(jobs, push)
-            .await?
-            .iter()
-            .any(|(commit, _)| *commit == push.revision)
-    {
+    if attempt == 1 || !has_jobs_since(world, push, task).await? {
         return Ok(Vec::new());
     }
-    let plan = plan(jobs, repository, task, push).await?;
+    let plan = plan(world, repository, task, push).await?;
     for job in &plan.jobs {
-        if jobs.of_key(job_key(task, push, &job.name)).await?.is_some() {
-            return submit_push(jobs, repository, task, push, &plan, |_| false).await;
+        if world
+            .of_key(job_key(task, push, &job.name))
+            .await?
+            .is_some()
+        {
+            return submit_push(world, repository, task, push, &plan, |_| false).await;
         }
     }
     Ok(Vec::new())
 }
 
 /// Returns whether a push directly follows the branch's last one that got jobs.
-async fn follows<S: Store>(
-    jobs: &Jobs<'_, S>,
+async fn follows(
+    world: &dyn World,
     task: &JobId,
     push: &Push,
     started: Option<&Head>,
@@ -187,50 +256,51 @@ async fn follows<S: Store>(
     let last = match started {
         Some(head) if head.task.as_ref() == Some(task) => return Ok(true),
         Some(head) => Some(head.commit.clone()),
-        None => recent_jobs(jobs, push)
+        None => last_job(world, push)
             .await?
-            .into_iter()
-            .next()
-            .map(|(commit, _)| commit),
+            .map(|job| revision_of(&job).to_owned()),
     };
     Ok(last.is_none() || last == push.before)
 }
 
 /// Returns the jobs that another task has started for the commit, and notes their pull request.
-async fn join<S: Store>(
-    jobs: &Jobs<'_, S>,
-    owner: &JobId,
-    push: &Push,
-) -> Result<Vec<JobId>, String> {
+async fn join(world: &dyn World, owner: &JobId, push: &Push) -> Result<Vec<JobId>, String> {
     if let Some(number) = push.pull_request {
-        let marker = Task::Marker {
-            push: push.clone(),
-            name: format!("pull/{number}"),
-        };
-        jobs.submit(marker.spec(&pull_request_cause(owner))).await?;
+        let marker = Task::marker(push, &format!("pull/{number}"));
+        world
+            .submit(marker.spec(&pull_request_cause(owner)))
+            .await?;
     }
-    jobs.started_by(owner).await
+    world.started_by(owner).await
 }
 
 /// Returns the task that submits the commit's jobs, and records it. Returns nothing for a commit
 /// whose jobs are older than its record.
-async fn assign<S: Store>(
-    jobs: &Jobs<'_, S>,
+async fn assign(
+    world: &dyn World,
     repository: &Repository,
     id: &JobId,
     task: &Task,
     recorded: Option<Head>,
     deploys: bool,
+    tests_only: bool,
 ) -> Result<Option<JobId>, String> {
     let (push, early) = (task.push(), matches!(task, Task::Reconcile(_)));
     if push.fork {
         return Ok(Some(id.clone()));
     }
+    let found_ms = recorded
+        .as_ref()
+        .filter(|it| it.commit == push.revision)
+        .and_then(|it| it.found_ms);
     let owner = match recorded.filter(|head| head.task.is_some()) {
-        Some(head) if head.commit == push.revision && (early || head.early || deploys) => {
+        Some(head) if head.tests_only && deploys => Some(id.clone()),
+        Some(head)
+            if head.commit == push.revision && (early || head.early || deploys || tests_only) =>
+        {
             return Ok(head.task);
         }
-        None if early && is_tested(jobs, push).await? => None,
+        None if early && is_tested(world, push).await? => None,
         _ => Some(id.clone()),
     };
     let head = Head {
@@ -238,8 +308,10 @@ async fn assign<S: Store>(
         commit: push.revision.clone(),
         task: owner,
         early,
+        tests_only,
+        found_ms,
     };
-    match jobs
+    match world
         .propose(heads::change(
             repository,
             Kind::Branch,
@@ -255,30 +327,42 @@ async fn assign<S: Store>(
 }
 
 /// Returns whether the branch's latest job is for this commit, and was not cancelled.
-async fn is_tested<S: Store>(jobs: &Jobs<'_, S>, push: &Push) -> Result<bool, String> {
-    Ok(recent_jobs(jobs, push).await?.first() == Some(&(push.revision.clone(), false)))
+async fn is_tested(world: &dyn World, push: &Push) -> Result<bool, String> {
+    Ok(last_job(world, push).await?.is_some_and(|job| {
+        revision_of(&job) == push.revision
+            && job.state != JobState::Cancelled
+            && !job.cancel_requested
+    }))
 }
 
-/// Returns the commit of each job that the ref's pushes have started, and whether the job was
-/// cancelled. The newest comes first.
-async fn recent_jobs<S: Store>(
-    jobs: &Jobs<'_, S>,
-    push: &Push,
-) -> Result<Vec<(String, bool)>, String> {
-    let ref_key = ref_key(push);
-    let summary = |job: Job| {
-        let commit = commit_of(&job, &ref_key).filter(|_| !is_rerun(&job))?;
-        Some((
-            commit.to_owned(),
-            job.state == JobState::Cancelled || job.cancel_requested,
-        ))
-    };
-    jobs.recent(Filter::default(), summary).await
+/// Returns the last job that a push to the ref has started.
+async fn last_job(world: &dyn World, push: &Push) -> Result<Option<Job>, String> {
+    let mut jobs = world.search(Lookup::Group(ref_key(push)));
+    while let Some(job) = jobs.next().await? {
+        if job.spec.kind != TASK_KIND && !is_rerun(&job) {
+            return Ok(Some(job));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether the ref has got a job for the push's commit since its task was stored.
+async fn has_jobs_since(world: &dyn World, push: &Push, task: &JobId) -> Result<bool, String> {
+    let since = received(world, task).await?.0 - CLOCKS_DIFFER_MS;
+    let mut jobs = world.search(Lookup::Group(ref_key(push)));
+    while let Some(job) = jobs.next().await?
+        && job.created_at_ms.0 >= since
+    {
+        if revision_of(&job) == push.revision {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the ref's current commit, or [`NO_COMMIT`].
-pub(super) async fn head<S: Store>(
-    jobs: &Jobs<'_, S>,
+pub(crate) async fn head(
+    world: &dyn World,
     repository: &Repository,
     push: &Push,
     history: &History,
@@ -289,28 +373,13 @@ pub(super) async fn head<S: Store>(
             .unwrap_or(&push.revision)
             .to_owned());
     }
-    Ok(refs::target(jobs, repository, push).await?.commit)
+    Ok(heads::listed(world, repository, push).await?.commit)
 }
 
-pub(super) async fn history<S: Store>(
-    jobs: &Jobs<'_, S>,
-    task: &JobId,
-    push: &Push,
-) -> Result<History, String> {
-    let of_branch = |job: Job| {
-        Task::of(&job.spec)?
-            .into_event()
-            .filter(|other| ref_key(other) == ref_key(push))
-    };
-    let filter = Filter {
-        label: Some(TASK_KIND.to_owned()),
-        created_from_ms: jobs
-            .get(task)
-            .await?
-            .map(|task| UnixMillis(task.created_at_ms.0 - REORDERED_WITHIN_MS)),
-        ..Filter::default()
-    };
-    let mut pushes = jobs.recent(filter, of_branch).await?;
-    pushes.reverse();
-    Ok(History(pushes))
+/// Returns the time at which a task was stored, or 0 if it is no longer kept.
+pub(crate) async fn received(world: &dyn World, task: &JobId) -> Result<UnixMillis, String> {
+    Ok(world
+        .get(task)
+        .await?
+        .map_or(UnixMillis(0), |task| task.created_at_ms))
 }

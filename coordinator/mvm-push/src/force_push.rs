@@ -1,113 +1,163 @@
-//! Finds the commits that a force push has removed from their branch. Only a clear
-//! answer of the forge counts, so a doubt never cancels a deployment.
+//! Finds the commits that a force push has removed from their branch. Without a clear answer of the
+//! forge, their deployments neither run nor are cancelled: they are [held](crate::holds).
 
-use std::collections::BTreeSet;
+use mvm_queue_core::{ATTEMPTS_MAX, Job, JobId};
 
-use mvm_queue_core::{Filter, Job, JobState};
-use serde_json::Value;
-
-use super::{
-    Jobs, Push,
-    http::{self, RequestError},
-    keys::{Role, commit_of, ref_key},
-    rate_limit::Traffic,
-};
 use crate::{
-    repository::{Forge, NO_COMMIT, Repository},
-    store::Store,
+    Push, World,
+    cancel::cancel_replaced,
+    heads, holds,
+    keys::{is_rerun, revision_of},
+    repository::{NO_COMMIT, Repository},
 };
 
-/// A comparison may include the changes of the removed commits.
-const BODY_BYTES_MAX: usize = 8 << 20;
+/// Their backoff adds up to about a minute. A list that shows the previous commit for longer is
+/// taken for a reset to it.
+const LAGGING_ATTEMPTS: i64 = 6;
 
-/// Returns the commits with a waiting deployment that the branch had at `before`, and has neither
-/// after the push nor at its `head`.
-pub(super) async fn removed_commits<S: Store>(
-    jobs: &Jobs<'_, S>,
-    repository: &Repository,
-    push: &Push,
-    before: &str,
-    head: &str,
-) -> Result<BTreeSet<String>, String> {
-    let mut removed = BTreeSet::new();
-    if push.fork || [before, head, push.revision.as_str()].contains(&NO_COMMIT) {
-        return Ok(removed);
+/// The forge's answers about some commits.
+#[derive(Default)]
+pub(crate) struct Comparison {
+    pub(crate) removed: Vec<String>,
+    undecided: Vec<String>,
+    problem: Option<String>,
+}
+
+impl Comparison {
+    /// Finds the `commits` that the branch had before the push, and has neither after it nor at its
+    /// `head`. If the push names no previous commit, only the head counts.
+    pub(crate) async fn ask(
+        world: &dyn World,
+        repository: &Repository,
+        push: &Push,
+        head: &Result<String, String>,
+        mut commits: Vec<String>,
+    ) -> Self {
+        let (mut comparison, before) = (Self::default(), push.before.as_deref());
+        commits.sort();
+        commits.dedup();
+        if commits.is_empty() {
+            return comparison;
+        }
+        let is_forced = match (before, push.forced) {
+            (None, _) => Ok(true),
+            (_, Some(forced)) => Ok(forced),
+            (Some(before), None) => lacks(world, repository, &push.revision, before).await,
+        };
+        if is_forced == Ok(false) {
+            return comparison;
+        }
+        for commit in commits {
+            let is_gone = match head {
+                Ok(head) if *head == push.revision && before == Some(&commit) => is_forced.clone(),
+                Ok(head) => lacks(world, repository, head, &commit).await,
+                Err(problem) => Err(problem.clone()),
+            };
+            if is_gone == Ok(false) {
+                continue;
+            }
+            let is_newer = lacks(world, repository, before.unwrap_or(&commit), &commit).await;
+            if is_newer == Ok(true) {
+                continue;
+            }
+            match is_forced.clone().and(is_gone).and(is_newer) {
+                Ok(_) => comparison.removed.push(commit),
+                Err(problem) => {
+                    comparison.undecided.push(commit);
+                    comparison.problem =
+                        Some(format!("could not check for a force push: {problem}"));
+                }
+            }
+        }
+        comparison
     }
-    let waiting = undeployed_commits(jobs, push).await?;
-    if waiting.is_empty() || contains(jobs, repository, &push.revision, before).await != Some(false)
-    {
-        return Ok(removed);
-    }
-    for commit in waiting {
-        if contains(jobs, repository, before, &commit).await == Some(true)
-            && contains(jobs, repository, head, &commit).await == Some(false)
-        {
-            removed.insert(commit);
+
+    /// Leaves the undecided commits to a [`Task::Compare`](crate::Task::Compare). Until every
+    /// member knows that, the task itself asks again for a while.
+    pub(crate) async fn follow_up(
+        &self,
+        world: &dyn World,
+        task: &JobId,
+        attempt: i64,
+        push: Push,
+    ) -> Result<(), String> {
+        match &self.problem {
+            Some(problem)
+                if !holds::doubt(world, task, push, self.undecided.clone()).await?
+                    && attempt <= LAGGING_ATTEMPTS =>
+            {
+                Err(problem.clone())
+            }
+            _ => Ok(()),
         }
     }
-    Ok(removed)
+
+    pub(crate) fn removes(&self, job: &Job) -> bool {
+        self.removed.iter().any(|it| it == revision_of(job))
+    }
 }
 
-/// Returns the branch's commits whose deployment has not begun.
-pub(super) async fn undeployed_commits<S: Store>(
-    jobs: &Jobs<'_, S>,
+/// Performs a [`Task::Compare`](crate::Task::Compare).
+pub(crate) async fn compare(
+    world: &dyn World,
+    repository: &Repository,
+    id: &JobId,
+    attempt: i64,
     push: &Push,
-) -> Result<BTreeSet<String>, String> {
-    let ref_key = ref_key(push);
-    let waiting = |job: Job| {
-        let commit = commit_of(&job, &ref_key)?;
-        (Role::of(&job.spec, push) == Role::Deployment && job.claimed_by.is_none())
-            .then(|| commit.to_owned())
-    };
-    let filter = Filter {
-        state: Some(JobState::Pending),
-        ..Filter::default()
-    };
-    Ok(BTreeSet::from_iter(jobs.recent(filter, waiting).await?))
+    commits: &[String],
+) -> Result<(), String> {
+    let is_concerned = |job: &Job| !(is_rerun(job) && job.id > *id);
+    let (waiting, mut commits) = (world.undeployed(push).await?, commits.to_vec());
+    commits.retain(|commit| {
+        waiting
+            .iter()
+            .any(|job| is_concerned(job) && revision_of(job) == commit)
+    });
+    let head = heads::listed(world, repository, push)
+        .await
+        .map(|it| it.commit);
+    let comparison = Comparison::ask(
+        world,
+        repository,
+        push,
+        &unless_lagging(head, push, attempt),
+        commits,
+    )
+    .await;
+    cancel_replaced(
+        world,
+        push,
+        |_| false,
+        |job| is_concerned(job) && comparison.removes(job),
+    )
+    .await?;
+    match &comparison.problem {
+        Some(problem) if attempt < i64::from(ATTEMPTS_MAX / 2) => {
+            world.set_problem(repository, Some((id, problem)));
+            Err(problem.clone())
+        }
+        // A successor takes over before the attempts run out.
+        _ => comparison.follow_up(world, id, attempt, push.clone()).await,
+    }
 }
 
-/// Returns whether `commit` is in the history of `head`, if the forge says so clearly.
-pub(super) async fn contains<S: Store>(
-    jobs: &Jobs<'_, S>,
+/// Returns the listed head, unless the list may not show the push yet.
+pub(crate) fn unless_lagging(
+    head: Result<String, String>,
+    push: &Push,
+    attempt: i64,
+) -> Result<String, String> {
+    match Some(head.as_ref()?) == push.before.as_ref() && attempt <= LAGGING_ATTEMPTS {
+        true => Err("the forge's list of branches does not show the push yet".into()),
+        false => head,
+    }
+}
+
+async fn lacks(
+    world: &dyn World,
     repository: &Repository,
     head: &str,
     commit: &str,
-) -> Option<bool> {
-    if head == commit {
-        return Some(true);
-    }
-    let route = match repository.forge {
-        Forge::GitHub => format!("compare/{head}...{commit}?per_page=1"),
-        Forge::Gitea => format!("compare/{head}...{commit}?files=false&verification=false"),
-        Forge::GitLab => format!("repository/merge_base?refs[]={head}&refs[]={commit}"),
-    };
-    let url = format!("{}/{route}", repository.project_url());
-    let asking = async {
-        let mut response =
-            http::send(jobs, repository, Traffic::Read, |client| client.get(url)).await?;
-        let body = http::read_until(&mut response, |body| body.len() >= BODY_BYTES_MAX).await?;
-        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-        interpret(repository.forge, &answer, commit)
-            .ok_or_else(|| RequestError::Failed("the forge answered without a comparison".into()))
-    };
-    let warn = |error: &RequestError| {
-        tracing::warn!(%error, head, commit, "could not check for a force push");
-    };
-    asking.await.inspect_err(warn).ok()
-}
-
-fn interpret(forge: Forge, answer: &Value, commit: &str) -> Option<bool> {
-    let base = match forge {
-        Forge::GitHub => &answer["merge_base_commit"]["sha"],
-        Forge::GitLab => &answer["id"],
-        // It has no merge base, but lists the commits that the head lacks.
-        Forge::Gitea => {
-            let missing = answer["commits"].as_array()?;
-            return Some(missing.iter().all(|it| it["sha"] != commit));
-        }
-    };
-    let base = base
-        .as_str()
-        .filter(|it| it.len() == commit.len() && *it != NO_COMMIT)?;
-    Some(base.eq_ignore_ascii_case(commit))
+) -> Result<bool, String> {
+    Ok(head != commit && (head == NO_COMMIT || !world.contains(repository, head, commit).await?))
 }

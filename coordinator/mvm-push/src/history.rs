@@ -1,20 +1,58 @@
-//! What webhooks say about a branch. They may arrive in any order, or not at all, so only the forge knows its head.
+//! What webhooks say about a branch. They may arrive in any order, or not at all, so only the
+//! forge knows its head.
 
-use super::Push;
+use std::collections::BTreeSet;
 
-/// The recent pushes of one branch or pull request, in the order of their arrival.
-pub(super) struct History(pub(super) Vec<Push>);
+use mvm_queue_core::{Lookup, UnixMillis};
+
+use crate::{Push, Task, World, keys::ref_key, repository::NO_COMMIT};
+
+/// Longer than a task is retried.
+const REORDERED_WITHIN_MS: i64 = 24 * 3_600_000;
+
+/// Recent pushes of one ref. Those of a pull request are in the order of their arrival.
+pub(crate) struct History(Vec<Push>);
 
 impl History {
+    /// Reads the events around the time at which a push was `received`: all of a fork's request,
+    /// and otherwise those that have left one of the `commits`.
+    pub(crate) async fn read(
+        world: &dyn World,
+        push: &Push,
+        received: UnixMillis,
+        mut commits: BTreeSet<String>,
+    ) -> Result<Self, String> {
+        commits.remove(NO_COMMIT);
+        let lookups = match push.fork {
+            true => vec![Lookup::Events(push.branch.clone())],
+            false => commits.into_iter().map(Lookup::Left).collect(),
+        };
+        let mut pushes = Vec::new();
+        for lookup in lookups {
+            let mut tasks = world.search(lookup);
+            while let Some(task) = tasks.next().await?
+                && task.created_at_ms.0 >= received.0 - REORDERED_WITHIN_MS
+            {
+                pushes.extend(Task::of(&task.spec).and_then(Task::into_event));
+            }
+        }
+        pushes.retain(|other| {
+            ref_key(other) == ref_key(push) && other.before.as_ref() != Some(&other.revision)
+        });
+        pushes.reverse();
+        Ok(Self(pushes))
+    }
+
     /// Whether the branch has moved away from a commit. It may have been reset to it since.
-    pub(super) fn has_left(&self, commit: &str) -> bool {
+    pub(crate) fn has_left(&self, commit: &str) -> bool {
         self.0
             .iter()
             .any(|push| push.before.as_deref() == Some(commit))
     }
 
-    /// Returns the latest commit of a pull request. A forge may update the request's ref only after the webhook, so it is not asked.
-    pub(super) fn head_of_pull_request(&self) -> Option<&str> {
+    /// Returns the latest commit of a pull request. A forge may update the request's ref only after
+    /// the webhook, so it is not asked.
+    pub(crate) fn head_of_pull_request(&self) -> Option<&str> {
         let latest = self
             .0
             .iter()

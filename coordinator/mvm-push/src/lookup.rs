@@ -2,19 +2,18 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use mvm_queue_core::{Job, JobId};
+use mvm_queue_core::{Job, JobId, JobState, Lookup, is_deployment};
 
-use super::{
-    Jobs, Push, Task,
-    keys::{name_of, rerun_key},
+use crate::{
+    Push, TASK_KIND, Task, World,
+    keys::{name_of, ref_key, rerun_key},
     task::{Check, jobs_in_result, key, pull_request_cause},
 };
-use crate::store::Store;
 
-impl<S: Store> Jobs<'_, S> {
+impl dyn World + '_ {
     /// Returns the check of a push's job, from its first report. Only nodes create reports, so this
     /// is the trusted source of a job's repository, ref and commit.
-    pub(super) async fn check_of(&self, job: &JobId) -> Result<Option<Check>, String> {
+    pub async fn check_of(&self, job: &JobId) -> Result<Option<Check>, String> {
         let first = self.of_key(key(&[&job.0])).await?;
         Ok(first.and_then(|first| {
             let mut check = Task::of(&first.spec)?.into_check()?;
@@ -24,8 +23,31 @@ impl<S: Store> Jobs<'_, S> {
         }))
     }
 
+    /// Has a job's status posted again, once for each cause.
+    pub async fn announce(&self, job: &JobId, cause: &str) -> Result<(), String> {
+        if let Some(check) = self.check_of(job).await? {
+            self.submit(Task::Progress(check).spec(&format!("{cause} {job}")))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the jobs of a push's ref that have not ended, the newest first.
+    pub(crate) async fn unfinished(&self, push: &Push) -> Result<Vec<Job>, String> {
+        let mut jobs = self.find(Lookup::UnfinishedOfGroup(ref_key(push))).await?;
+        jobs.retain(|job| job.spec.kind != TASK_KIND);
+        Ok(jobs)
+    }
+
+    /// Returns the deployments among them that have not begun.
+    pub(crate) async fn undeployed(&self, push: &Push) -> Result<Vec<Job>, String> {
+        let mut jobs = self.unfinished(push).await?;
+        jobs.retain(|job| is_deployment(&job.spec) && job.state != JobState::InProgress);
+        Ok(jobs)
+    }
+
     /// Returns the jobs of a push's task, once it has ended.
-    pub(super) async fn started_by(&self, task: &JobId) -> Result<Vec<JobId>, String> {
+    pub(crate) async fn started_by(&self, task: &JobId) -> Result<Vec<JobId>, String> {
         Ok(self
             .get(task)
             .await?
@@ -35,13 +57,13 @@ impl<S: Store> Jobs<'_, S> {
     }
 
     /// Returns the number of a pull request whose event came after the push's own.
-    pub(super) async fn pull_request_of(&self, push_id: &JobId) -> Result<Option<u64>, String> {
+    pub(crate) async fn pull_request_of(&self, push_id: &JobId) -> Result<Option<u64>, String> {
         let marker = self.of_key(key(&[&pull_request_cause(push_id)])).await?;
         Ok(marker.and_then(|marker| Task::of(&marker.spec)?.push().pull_request))
     }
 
     /// Returns the job of a key, and the runs that followed it.
-    pub(super) async fn runs(&self, push: &Push, mut key: String) -> Result<Vec<Job>, String> {
+    pub(crate) async fn runs(&self, push: &Push, mut key: String) -> Result<Vec<Job>, String> {
         let mut runs = Vec::new();
         while let Some(job) = self.of_key(key).await? {
             key = rerun_key(push, &job.id);
@@ -51,7 +73,7 @@ impl<S: Store> Jobs<'_, S> {
     }
 
     /// Returns the latest run of a job that was run again.
-    pub(super) async fn replacement(
+    pub(crate) async fn replacement(
         &self,
         push: &Push,
         job: &JobId,
@@ -60,7 +82,7 @@ impl<S: Store> Jobs<'_, S> {
     }
 
     /// Returns the latest run of each job of a push, as far as they are kept.
-    pub(super) async fn current_jobs(&self, check: &Check) -> Result<Vec<Job>, String> {
+    pub(crate) async fn current_jobs(&self, check: &Check) -> Result<Vec<Job>, String> {
         let mut open = VecDeque::from(self.started_by(check.push_id()).await?);
         open.extend(check.siblings.clone());
         open.push_back(check.job.clone());

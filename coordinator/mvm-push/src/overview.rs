@@ -1,39 +1,49 @@
-//! Pushes with their current jobs, read from the local replica for the pages.
+//! Pushes with their current jobs, for the pages.
 
-use mvm_queue_core::{Cursor, Filter, Job, JobId, JobState, UnixMillis};
+use mvm_queue_core::{Cursor, Filter, Job, JobId, JobState, Order, Query, UnixMillis};
 
-use super::{
-    Jobs, Push, TASK_KIND, Task,
+use crate::{
+    Push, TASK_KIND, Task, World,
+    keys::name_of,
+    repository::NO_COMMIT,
+    results::violation,
     task::{Check, jobs_in_result},
 };
-use crate::{id, repository::NO_COMMIT, store::Store};
 
 /// Most tasks are reports: about two for each job.
 const TASKS_PER_BATCH: u32 = 100;
 
 /// A push with the latest run of each of its jobs.
-pub(crate) struct PushJobs {
+pub struct PushJobs {
     /// The push's task.
-    pub(crate) id: JobId,
-    pub(crate) push: Push,
-    pub(crate) created_at_ms: UnixMillis,
+    pub id: JobId,
+    /// The commit and its ref.
+    pub push: Push,
+    /// The time of its event.
+    pub created_at_ms: UnixMillis,
     /// Their payloads contain secrets.
-    pub(crate) jobs: Vec<Job>,
-    /// The reason why it has no jobs yet, or not all.
-    pub(crate) problem: Option<String>,
+    pub jobs: Vec<Job>,
+    /// The reason why it has no jobs yet, or not all, or has not passed although they have.
+    pub problem: Option<String>,
 }
 
 /// Returns some pushes, the newest first, and the cursor for older ones. A batch may be empty.
-pub(crate) async fn recent_pushes<S: Store>(
-    jobs: &Jobs<'_, S>,
+pub async fn recent_pushes(
+    world: &dyn World,
     after: Option<Cursor>,
 ) -> Result<(Vec<PushJobs>, Option<Cursor>), String> {
-    let jobs = &jobs.local();
     let filter = Filter {
         label: Some(TASK_KIND.to_owned()),
         ..Filter::default()
     };
-    let (tasks, next) = jobs.page(filter, after, TASKS_PER_BATCH).await?;
+    let (tasks, next) = world
+        .page(Query::List {
+            after,
+            limit: TASKS_PER_BATCH,
+            order: Order::NewestFirst,
+            filter,
+        })
+        .await?;
     let mut pushes = Vec::new();
     for task in tasks {
         let Some(push) = Task::of(&task.spec).and_then(Task::into_event) else {
@@ -48,40 +58,50 @@ pub(crate) async fn recent_pushes<S: Store>(
                 problem: task.error,
             });
         } else if let Some(first) = jobs_in_result(&task).first()
-            && let Some(check) = jobs.check_of(first).await?
+            && let Some(check) = world.check_of(first).await?
             // Another event for the same commit names the same jobs.
             && check.push_id() == &task.id
         {
-            pushes.push(of_check(jobs, check).await?);
+            pushes.push(of_check(world, check).await?);
         }
     }
     Ok((pushes, next))
 }
 
 /// Returns the push that a job belongs to.
-pub(crate) async fn push_of<S: Store>(
-    jobs: &Jobs<'_, S>,
-    job: &JobId,
-) -> Result<Option<PushJobs>, String> {
-    let jobs = &jobs.local();
-    match jobs.check_of(job).await? {
-        Some(check) => of_check(jobs, check).await.map(Some),
+pub async fn push_of(world: &dyn World, job: &JobId) -> Result<Option<PushJobs>, String> {
+    match world.check_of(job).await? {
+        Some(check) => of_check(world, check).await.map(Some),
         None => Ok(None),
     }
 }
 
-async fn of_check<S: Store>(jobs: &Jobs<'_, S>, mut check: Check) -> Result<PushJobs, String> {
+async fn of_check(world: &dyn World, mut check: Check) -> Result<PushJobs, String> {
     let id = check.push_id().clone();
     if check.push.pull_request.is_none() {
-        check.push.pull_request = jobs.pull_request_of(&id).await?;
+        check.push.pull_request = world.pull_request_of(&id).await?;
     }
-    let current = jobs.current_jobs(&check).await?;
-    let is_partial = current.len() < jobs.started_by(&id).await?.len().max(check.siblings.len());
+    let current = world.current_jobs(&check).await?;
+    let is_partial = current.len() < world.started_by(&id).await?.len().max(check.siblings.len());
+    let mut problem = is_partial.then(|| "some of its jobs are no longer kept".into());
+    for job in &current {
+        if let Some(failed) = violation(world, &check.push, &id, job).await? {
+            problem = Some(format!(
+                "an earlier run of {} failed: job {}",
+                name_of(job),
+                failed.id
+            ));
+        }
+    }
+    let task = world.get(&id).await?;
     Ok(PushJobs {
-        created_at_ms: id::made_at(&id).unwrap_or(UnixMillis(0)),
+        created_at_ms: task
+            .as_ref()
+            .or(current.first())
+            .map_or(UnixMillis(0), |it| it.created_at_ms),
         jobs: current,
         id,
         push: check.push,
-        problem: is_partial.then(|| "some of its jobs are no longer kept".into()),
+        problem,
     })
 }

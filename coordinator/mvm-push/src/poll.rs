@@ -3,15 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{
-    Jobs, Push, Task,
-    heads::{self, Heads},
-    http::RequestError,
-    refs::{self, Kind},
-};
 use crate::{
+    ForgeError, Kind, Push, Task, World,
+    accept::ensure,
+    heads::{self, Heads},
     repository::{NO_COMMIT, Repository},
-    store::Store,
 };
 
 /// Of each kind. With ordinary names, their records fit into one set.
@@ -23,21 +19,18 @@ const CHANGES_MAX: usize = 100;
 const NEW_TAGS_MAX: usize = 3;
 
 /// Submits a task for each ref that has changed. The first poll only records the commits.
-pub(super) async fn poll<S: Store>(
-    jobs: &Jobs<'_, S>,
-    repository: &Repository,
-) -> Result<(), RequestError> {
+pub async fn poll(world: &dyn World, repository: &Repository) -> Result<(), ForgeError> {
     // Read first, so that no record is newer than the list.
-    let branches = heads::read(jobs, repository, Kind::Branch).await?;
+    let branches = heads::read(world, repository, Kind::Branch).await?;
     let (last, tags) = match repository.uses_tags() {
         true => (
             Kind::Tag,
-            Some(heads::read(jobs, repository, Kind::Tag).await?),
+            Some(heads::read(world, repository, Kind::Tag).await?),
         ),
         false => (Kind::Branch, None),
     };
-    let list = refs::list(jobs, repository, last).await?;
-    let listed = |kind: Kind| match refs::parse(&list, kind)? {
+    let mut list = world.refs(repository, last).await?;
+    let mut listed = |kind: Kind| match list.remove(&kind).unwrap_or_default() {
         all if all.len() > REFS_MAX => Err(format!(
             "it has over {REFS_MAX} {}; set poll_interval = \"0s\"",
             kind.plural()
@@ -46,22 +39,22 @@ pub(super) async fn poll<S: Store>(
             all.into_iter().map(|(name, target)| (name, target.commit)),
         )),
     };
-    poll_branches(jobs, repository, &branches, listed(Kind::Branch)?).await?;
+    poll_branches(world, repository, &branches, listed(Kind::Branch)?).await?;
     if let Some(tags) = tags {
-        poll_tags(jobs, repository, &tags, listed(Kind::Tag)?).await?;
+        poll_tags(world, repository, &tags, listed(Kind::Tag)?).await?;
     }
     Ok(())
 }
 
-async fn poll_branches<S: Store>(
-    jobs: &Jobs<'_, S>,
+async fn poll_branches(
+    world: &dyn World,
     repository: &Repository,
     known: &Heads,
     mut listed: BTreeMap<String, String>,
 ) -> Result<(), String> {
     if !known.is_polled {
         listed.retain(|branch, _| !known.branches.contains_key(branch));
-        return heads::seed(jobs, repository, Kind::Branch, listed).await;
+        return heads::seed(world, repository, Kind::Branch, listed).await;
     }
     // A repository that is being restored is empty. Its branches must not count as new afterwards.
     if listed.is_empty() {
@@ -74,7 +67,7 @@ async fn poll_branches<S: Store>(
     }
     listed.retain(|branch, commit| !known.has(branch, commit));
     submit(
-        jobs,
+        world,
         repository,
         Kind::Branch,
         known,
@@ -83,8 +76,8 @@ async fn poll_branches<S: Store>(
     .await
 }
 
-async fn poll_tags<S: Store>(
-    jobs: &Jobs<'_, S>,
+async fn poll_tags(
+    world: &dyn World,
     repository: &Repository,
     known: &Heads,
     mut listed: BTreeMap<String, String>,
@@ -95,9 +88,12 @@ async fn poll_tags<S: Store>(
             _ if listed.contains_key(tag) => {}
             Some(_) => deleted.push((tag.clone(), NO_COMMIT.to_owned())),
             None if known.branches.len() > REFS_MAX => {
-                jobs.apply(vec![heads::change(repository, Kind::Tag, tag, None)])
+                world
+                    .apply(vec![heads::change(repository, Kind::Tag, tag, None)])
                     .await?;
             }
+            // From now on, a webhook for it is a new push.
+            None if head.found_ms.is_some() => deleted.push((tag.clone(), NO_COMMIT.to_owned())),
             None => {}
         }
     }
@@ -106,12 +102,12 @@ async fn poll_tags<S: Store>(
         if known.is_polled {
             tracing::warn!(repository = %repository.url, count = listed.len(), "a poll found over {NEW_TAGS_MAX} new tags; only their webhooks start jobs");
         }
-        return heads::seed(jobs, repository, Kind::Tag, listed).await;
+        return heads::seed(world, repository, Kind::Tag, listed).await;
     }
     let mut changed = Vec::from_iter(listed);
     changed.sort_by_cached_key(|(tag, _)| version_order(tag));
     changed.extend(deleted);
-    submit(jobs, repository, Kind::Tag, known, changed).await
+    submit(world, repository, Kind::Tag, known, changed).await
 }
 
 /// Puts `v1.9` before `v1.10-rc1`, and that before `v1.10`.
@@ -127,8 +123,8 @@ fn version_order(tag: &str) -> (Vec<u64>, bool, Vec<u64>) {
     (numbers(release), release == version, numbers(suffix))
 }
 
-async fn submit<S: Store>(
-    jobs: &Jobs<'_, S>,
+async fn submit(
+    world: &dyn World,
     repository: &Repository,
     kind: Kind,
     known: &Heads,
@@ -150,7 +146,7 @@ async fn submit<S: Store>(
             Kind::Branch => Task::Reconcile(push),
             Kind::Tag => Task::Tag(push),
         };
-        jobs.ensure(&task, cause, |_| false).await?;
+        ensure(world, &task, cause, |_| false).await?;
     }
     Ok(())
 }

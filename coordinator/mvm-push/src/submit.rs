@@ -4,34 +4,34 @@ use std::collections::BTreeSet;
 
 use mvm_queue_core::{Concurrency, DEPENDENCIES_MAX, DependencyFailure, Job, JobId, JobSpec};
 
-use super::{
-    Jobs, Push, Task,
-    cancel::SUPERSEDED,
-    contents::Plan,
-    keys::{Role, commit_of, is_of_push, job_key, name_of, ref_key},
-    task::{Check, NOT_STARTED, key},
-};
 use crate::{
+    Push, Task, World,
+    cancel::SUPERSEDED,
+    holds,
+    keys::{Role, job_key, name_of},
+    plan::Plan,
     repository::{PlannedJob, Repository},
-    store::Store,
+    results::violation,
+    task::{Check, NOT_STARTED, key},
+    turns::Turns,
 };
 
 /// Collects the current jobs of a push, and submits those that are missing.
-pub(super) struct Submitter<'a, S> {
-    pub(super) jobs: &'a Jobs<'a, S>,
-    pub(super) repository: &'a Repository,
-    pub(super) plan: &'a Plan,
-    pub(super) push: &'a Push,
-    pub(super) push_id: &'a JobId,
+pub(crate) struct Submitter<'a> {
+    pub(crate) world: &'a dyn World,
+    pub(crate) repository: &'a Repository,
+    pub(crate) plan: &'a Plan,
+    pub(crate) push: &'a Push,
+    pub(crate) push_id: &'a JobId,
     /// The task that does this.
-    pub(super) task: &'a JobId,
-    pub(super) current: Vec<Job>,
+    pub(crate) task: &'a JobId,
+    pub(crate) current: Vec<Job>,
 }
 
 /// Submits the jobs of a new push, and returns them. A job for which `runs` is false is shown as
 /// cancelled, so that the commit does not look green.
-pub(super) async fn submit_push<S: Store>(
-    jobs: &Jobs<'_, S>,
+pub(crate) async fn submit_push(
+    world: &dyn World,
     repository: &Repository,
     task: &JobId,
     push: &Push,
@@ -39,7 +39,7 @@ pub(super) async fn submit_push<S: Store>(
     runs: fn(&PlannedJob) -> bool,
 ) -> Result<Vec<JobId>, String> {
     let mut submitter = Submitter {
-        jobs,
+        world,
         repository,
         plan,
         push,
@@ -57,7 +57,7 @@ pub(super) async fn submit_push<S: Store>(
         && plan.has_file
         && !plan.jobs.is_empty()
         && plan.job(path).is_none()
-        && has_file_error(jobs, push, path).await?
+        && has_file_error(world, push, path).await?
     {
         submitter
             .clear_file_error(path, job_key(task, push, path))
@@ -66,22 +66,22 @@ pub(super) async fn submit_push<S: Store>(
     submitter.report(|_| true).await
 }
 
-impl<S: Store> Submitter<'_, S> {
+impl Submitter<'_> {
     /// Submits a job once for its key. If it cannot start, it is cancelled at once, with the reason.
-    pub(super) async fn submit(
+    pub(crate) async fn submit(
         &mut self,
         job: &PlannedJob,
         key: String,
         obstacle: Option<String>,
     ) -> Result<(), String> {
-        if let Some(known) = self.jobs.of_key(key.clone()).await? {
+        if let Some(known) = self.world.of_key(key.clone()).await? {
             self.current.push(known);
             return Ok(());
         }
         if self.repository.jobs_file.as_ref() == Some(&job.name) {
             let cause = file_error_cause(self.push, &job.name);
-            self.jobs
-                .submit(self.marker(&job.name).spec(&cause))
+            self.world
+                .submit(Task::marker(self.push, &job.name).spec(&cause))
                 .await?;
         }
         let with_keys = |spec: JobSpec| JobSpec {
@@ -91,31 +91,47 @@ impl<S: Store> Submitter<'_, S> {
                 .map(|key| Concurrency { key, limit: 1 }),
             ..spec
         };
+        let obstacle = match obstacle {
+            None => self
+                .obstacle(job)
+                .await?
+                .map(|cause| format!("{NOT_STARTED}{cause}")),
+            given => given,
+        };
         let id = match obstacle.map_or_else(|| self.spec(job), Err) {
             Ok(mut spec) => {
+                let (world, id) = (self.world, self.world.new_id());
+                let mut changes = self.turns().take(job, &id);
                 if job.deployment {
-                    spec.dependencies.extend(self.gate(&job.name).await?);
+                    spec.dependencies.extend(self.gate(job).await?);
+                    let is_rerun = self.task != self.push_id;
+                    changes.extend(
+                        holds::changes(world, self.push, &id, &self.push.revision, is_rerun)
+                            .await?,
+                    );
                 }
-                self.jobs.submit(with_keys(spec)).await?.0
+                changes.insert(0, world.submission(id.clone(), with_keys(spec)));
+                world.apply(changes).await?;
+                id
             }
             Err(reason) => {
                 let spec = with_keys(job.placeholder(self.push_id));
-                self.jobs.submit_cancelled(spec, reason).await?
+                self.world.submit_cancelled(spec, reason).await?
             }
         };
         self.add(&id).await
     }
 
     /// A status cannot be deleted, so a task that succeeds takes the place of a jobs file's error.
-    pub(super) async fn clear_file_error(&mut self, path: &str, key: String) -> Result<(), String> {
-        let mut spec = self.marker(path).spec_after(&key, vec![self.task.clone()]);
+    pub(crate) async fn clear_file_error(&mut self, path: &str, key: String) -> Result<(), String> {
+        let mut spec = Task::marker(self.push, path).spec_after(&key, vec![self.task.clone()]);
         spec.idempotency_key = Some(key);
-        let id = self.jobs.submit(spec).await?.0;
+        let id = self.world.submit(spec).await?.0;
         self.add(&id).await
     }
 
     /// Submits the first report of each new job, to run after this task. Returns all jobs.
-    pub(super) async fn report(
+    pub(crate) async fn report(
         &self,
         is_new: impl Fn(&JobId) -> bool,
     ) -> Result<Vec<JobId>, String> {
@@ -135,7 +151,7 @@ impl<S: Store> Submitter<'_, S> {
                     Vec::new()
                 },
             });
-            self.jobs
+            self.world
                 .submit(report.spec_after(&job.id.0, vec![self.task.clone()]))
                 .await?;
         }
@@ -143,14 +159,14 @@ impl<S: Store> Submitter<'_, S> {
     }
 
     /// Returns the current runs of the jobs that a job waits for.
-    pub(super) fn awaited(&self, job: &PlannedJob) -> Vec<JobId> {
+    pub(crate) fn awaited(&self, job: &PlannedJob) -> Vec<JobId> {
         let names = awaited_names(self.plan, job);
         let awaited = self.current.iter().filter(|it| names.contains(name_of(it)));
         awaited.map(|it| it.id.clone()).collect()
     }
 
     async fn add(&mut self, id: &JobId) -> Result<(), String> {
-        let job = self.jobs.get(id).await?;
+        let job = self.world.get(id).await?;
         self.current
             .push(job.ok_or("a new job was removed at once")?);
         Ok(())
@@ -170,7 +186,7 @@ impl<S: Store> Submitter<'_, S> {
                 && (payload["artifacts"][0].is_string() || payload["report"].is_string())
         };
         let inputs = self.current.iter().filter(is_input).map(|it| it.id.clone());
-        let spec = job.spec(self.push_id, inputs.collect()).map_err(|problem| {
+        let spec = job.spec(self.push_id, inputs.collect(), &|file| self.world.secret(file)).map_err(|problem| {
             tracing::warn!(repository = %self.push.repository, name = job.name, problem, "could not start a job");
             format!("{NOT_STARTED}{problem}")
         })?;
@@ -184,56 +200,69 @@ impl<S: Store> Submitter<'_, S> {
         })
     }
 
-    /// Returns a task that succeeds once the earlier deployments of this sequence have ended, in any
-    /// state. A deployment cannot depend on them itself, because their failure would cancel it.
-    async fn gate(&self, name: &str) -> Result<Option<JobId>, String> {
-        let ref_key = ref_key(self.push);
-        let precedes = |job: Job| {
-            let is_of_tags = self.push.tag
-                && is_of_push(&job)
-                && job.spec.payload["tag"].is_string()
-                && Role::of(&job.spec, self.push) == Role::Deployment;
-            (name_of(&job) == name && (is_of_tags || commit_of(&job, &ref_key).is_some()))
-                .then_some(job.id)
-        };
-        let earlier = self.jobs.unfinished(precedes).await?;
+    /// Returns the reason why a job must not start, although its needs may succeed.
+    async fn obstacle(&self, job: &PlannedJob) -> Result<Option<String>, String> {
+        if !job.deployment {
+            return self.turns().overtaken(job).await;
+        }
+        let needs = awaited_names(self.plan, job);
+        for need in &self.current {
+            if needs.contains(name_of(need))
+                && violation(self.world, self.push, self.push_id, need)
+                    .await?
+                    .is_some()
+            {
+                return Ok(Some(format!(
+                    "an earlier run of {} failed; push a fix",
+                    name_of(need)
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    const fn turns(&self) -> Turns<'_> {
+        Turns {
+            world: self.world,
+            plan: self.plan,
+            push: self.push,
+            push_id: self.push_id,
+        }
+    }
+
+    /// Returns a task that succeeds once the earlier turns at the target have ended, in any state.
+    /// A deployment cannot depend on those jobs itself, because their failure would cancel it.
+    async fn gate(&self, deployment: &PlannedJob) -> Result<Option<JobId>, String> {
+        let (name, earlier) = (&deployment.name, self.turns().before(deployment).await?);
         let mut gate = None;
         for chunk in earlier.chunks(DEPENDENCIES_MAX - 1) {
             let mut awaited = chunk.to_vec();
             awaited.extend(gate);
             let ids = String::from_iter(awaited.iter().map(|id| id.0.as_str()));
-            let spec = self
-                .marker(name)
+            let spec = Task::marker(self.push, name)
                 .spec_after(&format!("gate {} {ids}", self.task), awaited);
-            gate = Some(self.jobs.submit(spec).await?.0);
+            gate = Some(self.world.submit(spec).await?.0);
         }
         Ok(gate)
-    }
-
-    fn marker(&self, name: &str) -> Task {
-        Task::Marker {
-            push: self.push.clone(),
-            name: name.to_owned(),
-        }
     }
 }
 
 /// Returns the needs whose end a job waits for. An `always` job in between hides a failure from an
 /// ordinary job, but not from a deployment.
-pub(super) fn awaited_names(plan: &Plan, job: &PlannedJob) -> BTreeSet<String> {
+pub(crate) fn awaited_names(plan: &Plan, job: &PlannedJob) -> BTreeSet<String> {
     job.needs_through(&plan.jobs, |need| {
         job.deployment || job.always || !need.always
     })
 }
 
 /// Returns whether any push of this commit had an error for a jobs file with this path.
-pub(super) async fn has_file_error<S: Store>(
-    jobs: &Jobs<'_, S>,
+pub(crate) async fn has_file_error(
+    world: &dyn World,
     push: &Push,
     path: &str,
 ) -> Result<bool, String> {
     let marker = key(&[&file_error_cause(push, path)]);
-    Ok(jobs.of_key(marker).await?.is_some())
+    Ok(world.of_key(marker).await?.is_some())
 }
 
 fn file_error_cause(push: &Push, path: &str) -> String {

@@ -1,4 +1,4 @@
-//! Reads a commit and its jobs file with the API of each forge.
+//! Reads commits, their ancestry and their job file with the API of each forge.
 
 use std::time::Duration;
 
@@ -13,47 +13,17 @@ use super::{
     rate_limit::Traffic,
 };
 use crate::{
-    repository::{Forge, JOBS_FILE_BYTES_MAX, PlannedJob, Repository},
+    repository::{Forge, JOBS_FILE_BYTES_MAX, NO_COMMIT, Repository},
     store::Store,
 };
 
 /// Room for the largest file in Base64, with its description.
 const BODY_BYTES_MAX: usize = 4 * JOBS_FILE_BYTES_MAX;
+/// A comparison may include the changes of the removed commits.
+const COMPARISON_BYTES_MAX: usize = 8 << 20;
 /// A message is not worth a longer delay of the jobs.
 const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(3);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
-
-/// The jobs of a push, by today's configuration.
-#[derive(Default)]
-pub(super) struct Plan {
-    pub(super) jobs: Vec<PlannedJob>,
-    /// Whether the commit has a jobs file.
-    pub(super) has_file: bool,
-}
-
-impl Plan {
-    pub(super) fn job(&self, name: &str) -> Option<&PlannedJob> {
-        self.jobs.iter().find(|job| job.name == name)
-    }
-}
-
-/// Returns an error unless the forge delivers the jobs file, or shows that the commit has none.
-pub(super) async fn plan<S: Store>(
-    jobs: &Jobs<'_, S>,
-    repository: &Repository,
-    push: &Push,
-) -> Result<Plan, String> {
-    let file = match &repository.jobs_file {
-        Some(path) => file(jobs, repository, &push.revision, path)
-            .await
-            .map_err(|error| format!("could not read {path} at {}: {error}", push.revision))?,
-        None => None,
-    };
-    Ok(Plan {
-        jobs: repository.plan(push, file.as_deref()),
-        has_file: file.is_some(),
-    })
-}
 
 /// Adds the message and the author to a push that has none, if the forge answers in time.
 pub(super) async fn described<S: Store>(
@@ -86,7 +56,44 @@ pub(super) async fn is_no_commit<S: Store>(
             .is_ok()
 }
 
-async fn file<S: Store>(
+/// Returns whether `commit` is in the history of `head`, if the forge says so clearly.
+pub(super) async fn contains<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+    head: &str,
+    commit: &str,
+) -> Result<bool, RequestError> {
+    let route = match repository.forge {
+        Forge::GitHub => format!("compare/{head}...{commit}?per_page=1"),
+        Forge::Gitea => format!("compare/{head}...{commit}?files=false&verification=false"),
+        Forge::GitLab => format!("repository/merge_base?refs[]={head}&refs[]={commit}"),
+    };
+    let url = format!("{}/{route}", repository.project_url());
+    let mut response =
+        http::send(jobs, repository, Traffic::Read, |client| client.get(url)).await?;
+    let body = http::read_until(&mut response, |body| body.len() >= COMPARISON_BYTES_MAX).await?;
+    let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+    interpret(repository.forge, &answer, commit)
+        .ok_or_else(|| RequestError::Failed("the forge answered without a comparison".into()))
+}
+
+fn interpret(forge: Forge, answer: &Value, commit: &str) -> Option<bool> {
+    let base = match forge {
+        Forge::GitHub => &answer["merge_base_commit"]["sha"],
+        Forge::GitLab => &answer["id"],
+        // It has no merge base, but lists the commits that the head lacks.
+        Forge::Gitea => {
+            let missing = answer["commits"].as_array()?;
+            return Some(missing.iter().all(|it| it["sha"] != commit));
+        }
+    };
+    let base = base
+        .as_str()
+        .filter(|it| it.len() == commit.len() && *it != NO_COMMIT)?;
+    Some(base.eq_ignore_ascii_case(commit))
+}
+
+pub(super) async fn file<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     commit: &str,

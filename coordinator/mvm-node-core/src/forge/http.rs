@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mvm_push::ForgeError;
 use mvm_queue_core::UnixMillis;
 use reqwest::{
     Client, RequestBuilder, Response, StatusCode, header::RETRY_AFTER, redirect::Policy,
@@ -10,12 +11,9 @@ use reqwest::{
 use super::{
     Jobs,
     rate_limit::{self, Traffic},
+    secret,
 };
-use crate::{
-    id,
-    repository::{Repository, secret},
-    store::Store,
-};
+use crate::{id, repository::Repository, store::Store};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const USER_AGENT: &str = concat!("mvm-ci/", env!("CARGO_PKG_VERSION"));
@@ -36,6 +34,15 @@ pub(super) enum RequestError {
 impl From<String> for RequestError {
     fn from(problem: String) -> Self {
         Self::Failed(problem)
+    }
+}
+
+impl From<RequestError> for ForgeError {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Paused { until } => Self::Paused(until),
+            other => Self::Failed(other.to_string()),
+        }
     }
 }
 

@@ -4,24 +4,21 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mvm_queue_core::{Change, Filter, Job, JobState, UnixMillis};
+use mvm_push::{ForgeError, poll, suspend_tags};
+use mvm_queue_core::{Change, Job, JobState, Lookup};
 use mvm_text::quoted;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Jobs, TASK_KIND, Task, heads,
+    Jobs, Task,
     health::Subject,
     http::{self, RequestError},
-    poll::poll,
     progress::{LabelSets, Progress},
     rate_limit::{Traffic, paused_until},
+    secret,
 };
-use crate::{
-    id,
-    repository::{Repository, secret},
-    store::Store,
-};
+use crate::{id, repository::Repository, store::Store};
 
 const TICK: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -88,10 +85,11 @@ async fn run_due<S: Store>(
     }
     let polls_tags = polls && repository.uses_tags();
     if leads && !polls_tags && !last.has_suspended_tags {
-        last.has_suspended_tags = heads::suspend_tags(jobs, repository).await.is_ok();
+        last.has_suspended_tags = suspend_tags(jobs, repository).await.is_ok();
     }
     if let Some(task) = health.failed_task(repository)
         && jobs
+            .world()
             .get(&task)
             .await?
             .is_none_or(|task| task.state.is_finished())
@@ -117,15 +115,15 @@ async fn run_due<S: Store>(
     {
         return Ok(());
     }
-    let record = |subject, action: &str, result: Result<(), RequestError>| {
-        if !matches!(result, Err(RequestError::Paused { .. })) {
+    let record = |subject, action: &str, result: Result<(), ForgeError>| {
+        if !matches!(result, Err(ForgeError::Paused(_))) {
             let problem = result
                 .err()
                 .map(|error| format!("could not {action}: {error}"));
             health.set(repository, subject, problem);
         }
     };
-    if must_poll && jobs.is_upgraded().await == Ok(true) {
+    if must_poll && jobs.world().is_upgraded().await == Ok(true) {
         record(
             Subject::Poll,
             "poll the branches",
@@ -139,7 +137,11 @@ async fn run_due<S: Store>(
         last.is_token_refused =
             matches!(access, Err(RequestError::Refused { status, .. }) if status == 401);
         let has_access = access.is_ok();
-        record(Subject::Access, "read the repository", access);
+        record(
+            Subject::Access,
+            "read the repository",
+            access.map_err(ForgeError::from),
+        );
         if has_access && leads {
             retry_dead_tasks(jobs, repository).await?;
         }
@@ -181,25 +183,22 @@ async fn retry_dead_tasks<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
 ) -> Result<(), String> {
-    let filter = Filter {
-        state: Some(JobState::Dead),
-        label: Some(TASK_KIND.to_owned()),
-        created_from_ms: Some(UnixMillis(id::now().0 - RETRIED_FOR_MS)),
-        ..Filter::default()
-    };
     let ours = |task: Job| {
         let dead = Task::of(&task.spec)?;
         // A poll finds a branch again, but no fork. A release must not start days later.
         let is_wanted = dead.push().repository.identity() == repository.url.identity()
+            && task.created_at_ms.0 >= id::now().0 - RETRIED_FOR_MS
             && (dead.push().fork || dead.into_check().is_some());
         is_wanted.then_some(task.id)
     };
-    for job in jobs.recent(filter, ours).await? {
-        jobs.apply(vec![Change::Retry {
-            job,
-            keep_frames: None,
-        }])
-        .await?;
+    let dead = jobs.world().find(Lookup::State(JobState::Dead)).await?;
+    for job in Vec::from_iter(dead.into_iter().filter_map(ours)) {
+        jobs.world()
+            .apply(vec![Change::Retry {
+                job,
+                keep_frames: None,
+            }])
+            .await?;
     }
     Ok(())
 }

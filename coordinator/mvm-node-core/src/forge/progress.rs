@@ -1,18 +1,18 @@
-//! Notices the jobs of pushes that have started, or that no host can run. The queue wakes a task
-//! only at the end of a job, so the leader looks for these.
+//! Notices the jobs of pushes that have started, that no host can run, or whose outcome is unknown.
+//! The queue wakes a task only at the end of a job, so the leader looks for these.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mvm_queue_core::{FencingToken, Filter, Job, JobId, JobState, UnixMillis, WaitsFor};
+use mvm_push::{World as _, is_unknown, no_host_cause};
+use mvm_queue_core::{
+    Answer, FencingToken, JobId, JobState, Lookup, Query, UnixMillis, push_key as key,
+};
 use serde_json::json;
 
-use super::{
-    Jobs, TASK_KIND, Task, keys,
-    task::{key, no_host_cause},
-};
+use super::{Jobs, TASK_KIND, Task};
 use crate::{
     id,
-    repository::{Forge, Repository},
+    repository::{Forge, Repository, has_host},
     store::Store,
 };
 
@@ -30,13 +30,21 @@ pub(super) type LabelSets = BTreeSet<BTreeSet<String>>;
 enum Event {
     NoHost(JobId),
     Started(JobId, FencingToken),
+    /// With the number of renewals, because its worker may return and fall silent again.
+    Unknown(JobId, u64),
+}
+
+/// The ready jobs of a label set. They are read again when their number or the newest changes.
+struct Lane {
+    ready: u64,
+    newest: Answer,
+    jobs: Vec<JobId>,
 }
 
 pub(super) struct Progress<'a> {
     repositories: &'a [Repository],
-    /// The labels of the configured jobs that have any.
-    wanted: LabelSets,
     published: Option<String>,
+    unserved: BTreeMap<BTreeSet<String>, Lane>,
     /// The time since which each update has found no host for a job.
     unserved_since: BTreeMap<JobId, UnixMillis>,
     /// The events of the last update that need nothing more.
@@ -45,10 +53,9 @@ pub(super) struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     pub(super) fn new(repositories: &'a [Repository]) -> Self {
-        let wanted = repositories.iter().flat_map(Repository::label_sets);
         Self {
             repositories,
-            wanted: wanted.filter(|labels| !labels.is_empty()).collect(),
+            unserved: BTreeMap::new(),
             published: None,
             unserved_since: BTreeMap::new(),
             handled: BTreeSet::new(),
@@ -61,9 +68,7 @@ impl<'a> Progress<'a> {
         jobs: &Jobs<'_, S>,
         hosts: &LabelSets,
     ) -> Result<(), String> {
-        let has_gitlab = self.repositories.iter().any(|it| it.forge == Forge::GitLab);
-        let has_file = self.repositories.iter().any(|it| it.jobs_file.is_some());
-        if self.wanted.is_empty() && !has_gitlab && !has_file {
+        if self.repositories.is_empty() {
             return Ok(());
         }
         // The grace starts over after an error, or a time as a follower.
@@ -73,7 +78,8 @@ impl<'a> Progress<'a> {
             .unwrap_or_else(|| "null".into());
         if self.published.as_ref() != Some(&served) {
             // This fails until every member is upgraded, and so knows `Task::Progress`.
-            jobs.set_record(RECORDS, jobs.node.to_string(), Some(served.clone()))
+            jobs.world()
+                .set_record(RECORDS, jobs.node.to_string(), Some(served.clone()))
                 .await?;
             self.published = Some(served);
         }
@@ -81,29 +87,36 @@ impl<'a> Progress<'a> {
             return Ok(());
         }
         let mut changed = Vec::new();
-        if (has_file || !self.wanted.iter().all(|labels| has_host(hosts, labels)))
-            && let Some(hosts) = all_hosts(jobs).await?
-            && (has_file || !self.wanted.iter().all(|labels| has_host(&hosts, labels)))
-        {
+        if let Some(hosts) = all_hosts(jobs).await? {
             let overdue = UnixMillis(id::now().0 - HOST_GRACE_MS);
-            for job in without_host(jobs, &hosts).await? {
+            for job in self.without_host(jobs, &hosts).await? {
                 let since = earlier.get(&job).copied().unwrap_or_else(id::now);
                 changed.extend((since <= overdue).then(|| Event::NoHost(job.clone())));
                 self.unserved_since.insert(job, since);
             }
         }
         for state in [JobState::Claimed, JobState::InProgress] {
-            let filter = Filter {
-                state: Some(state),
-                ..Filter::default()
-            };
-            let started = |job: Job| is_of_push(&job).then_some(Event::Started(job.id, job.token));
-            changed.extend(jobs.recent(filter, started).await?);
+            for job in jobs.world().find(Lookup::State(state)).await? {
+                if is_unknown(&job) {
+                    changed.push(Event::Unknown(job.id, job.renewals));
+                } else if job.spec.kind != TASK_KIND {
+                    changed.push(Event::Started(job.id, job.token));
+                }
+            }
         }
         let mut handled = BTreeSet::new();
         for event in changed {
             if self.handled.contains(&event) || self.report(jobs, &event).await? {
                 handled.insert(event);
+            }
+        }
+        for event in &self.handled {
+            if let Event::Unknown(job, renewals) = event
+                && !handled.contains(event)
+            {
+                jobs.world()
+                    .announce(job, &format!("heard {renewals}"))
+                    .await?;
             }
         }
         self.handled = handled;
@@ -114,48 +127,80 @@ impl<'a> Progress<'a> {
     async fn report<S: Store>(&self, jobs: &Jobs<'_, S>, event: &Event) -> Result<bool, String> {
         let (job, cause) = match event {
             Event::NoHost(job) => (job, no_host_cause(job)),
+            Event::Unknown(job, renewals) => (job, format!("unknown {job} {renewals}")),
             Event::Started(job, token) => (job, format!("started {job} {token}")),
         };
-        let Some(check) = jobs.check_of(job).await? else {
+        let Some(check) = jobs.world().check_of(job).await? else {
             return Ok(false);
         };
         let repository = Repository::find(self.repositories, &check.push.repository);
         // Only GitLab has a state for a running job. Elsewhere, a start matters after an error.
-        if matches!(event, Event::NoHost(_))
+        if !matches!(event, Event::Started(..))
             || repository.is_ok_and(|it| it.forge == Forge::GitLab)
-            || jobs.of_key(key(&[&no_host_cause(job)])).await?.is_some()
+            || jobs
+                .world()
+                .of_key(key(&[&no_host_cause(job)]))
+                .await?
+                .is_some()
         {
-            jobs.submit(Task::Progress(check).spec(&cause)).await?;
+            jobs.world()
+                .submit(Task::Progress(check).spec(&cause))
+                .await?;
         }
         Ok(true)
     }
-}
 
-/// Finds the jobs that are due, and whose labels no host has.
-async fn without_host<S: Store>(
-    jobs: &Jobs<'_, S>,
-    hosts: &LabelSets,
-) -> Result<Vec<JobId>, String> {
-    let filter = Filter {
-        state: Some(JobState::Pending),
-        ..Filter::default()
-    };
-    let waiting = |job: Job| {
-        (is_of_push(&job)
-            && job.waits_for != Some(WaitsFor::Dependencies)
-            && !has_host(hosts, &job.spec.labels))
-        .then_some(job.id)
-    };
-    jobs.recent(filter, waiting).await
-}
-
-fn has_host(hosts: &LabelSets, labels: &BTreeSet<String>) -> bool {
-    labels.is_empty() || hosts.iter().any(|host| labels.is_subset(host))
+    /// Finds the jobs that are ready, and that no host may run.
+    async fn without_host<S: Store>(
+        &mut self,
+        jobs: &Jobs<'_, S>,
+        hosts: &LabelSets,
+    ) -> Result<Vec<JobId>, String> {
+        let (kind, mut earlier) = (mvm_job_core::KIND, std::mem::take(&mut self.unserved));
+        let Answer::Lanes { mut lanes } = jobs.read(Query::Lanes { kind: kind.into() }).await?
+        else {
+            return Err("the store sent an unexpected answer".into());
+        };
+        lanes.retain(|(labels, _)| !has_host(self.repositories, hosts, labels));
+        for (labels, ready) in lanes {
+            let lookup = Lookup::Ready {
+                kind: kind.into(),
+                labels: labels.clone(),
+            };
+            let newest = jobs
+                .read(Query::Find {
+                    lookup: lookup.clone(),
+                    after: None,
+                    limit: 1,
+                })
+                .await?;
+            let lane = match earlier.remove(&labels) {
+                Some(lane) if lane.ready == ready && lane.newest == newest => lane,
+                _ => Lane {
+                    ready,
+                    newest,
+                    jobs: jobs
+                        .world()
+                        .find(lookup)
+                        .await?
+                        .into_iter()
+                        .map(|job| job.id)
+                        .collect(),
+                },
+            };
+            self.unserved.insert(labels, lane);
+        }
+        Ok(self
+            .unserved
+            .values()
+            .flat_map(|lane| lane.jobs.clone())
+            .collect())
+    }
 }
 
 /// Returns the hosts that the members have published, unless one has too many.
 async fn all_hosts<S: Store>(jobs: &Jobs<'_, S>) -> Result<Option<LabelSets>, String> {
-    let (records, mut all) = (jobs.records(RECORDS).await?, LabelSets::new());
+    let (records, mut all) = (jobs.world().records(RECORDS).await?, LabelSets::new());
     for member in jobs.store.status().await.members {
         let record = records
             .get(&member.id.to_string())
@@ -166,8 +211,4 @@ async fn all_hosts<S: Store>(jobs: &Jobs<'_, S>) -> Result<Option<LabelSets>, St
         }
     }
     Ok(Some(all))
-}
-
-fn is_of_push(job: &Job) -> bool {
-    job.spec.kind != TASK_KIND && keys::is_of_push(job)
 }

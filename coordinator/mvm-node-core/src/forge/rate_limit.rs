@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use jiff::fmt::rfc2822::DateTimeParser;
-use mvm_queue_core::UnixMillis;
+use mvm_queue_core::{UnixMillis, push_key as key};
 use parking_lot::Mutex;
 use reqwest::{StatusCode, header::HeaderMap};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{Jobs, task::key};
+use super::Jobs;
 use crate::{id, repository::Repository, store::Store};
 
 const RECORDS: &str = "forge/pauses";
@@ -61,7 +61,7 @@ pub(super) async fn paused_until<S: Store>(
     token: &str,
 ) -> Result<Option<UnixMillis>, String> {
     let scopes = [None, Some(token)].map(|token| scope(repository, traffic, token));
-    let records = jobs.records(RECORDS).await?;
+    let records = jobs.world().records(RECORDS).await?;
     let own = jobs.forges.limits.pauses.lock().clone();
     Ok(records
         .values()
@@ -98,7 +98,7 @@ pub(super) async fn pause<S: Store>(
         .pauses
         .lock()
         .insert(sender.clone(), pause);
-    if let Err(problem) = jobs.set_record(RECORDS, sender, Some(record)).await {
+    if let Err(problem) = jobs.world().set_record(RECORDS, sender, Some(record)).await {
         tracing::debug!(problem, "could not tell the other nodes of a rate limit");
     }
     until

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use mvm_push::{Kind, RefValue, Refs};
+
 use super::{
-    Jobs, Push,
+    Jobs,
     http::{self, RequestError},
     rate_limit::Traffic,
 };
@@ -17,78 +19,12 @@ const LIST_BYTES_MAX: usize = 16 << 20;
 const READ_WHOLE_BYTES_MAX: usize = 256 << 10;
 const LIST_START: &[u8] = b"001e# service=git-upload-pack";
 
-/// A namespace of refs.
-#[derive(Clone, Copy, Eq, PartialEq)]
-pub(super) enum Kind {
-    Branch,
-    Tag,
-}
-
-impl Kind {
-    pub(super) const fn of(push: &Push) -> Self {
-        if push.tag { Self::Tag } else { Self::Branch }
-    }
-
-    pub(super) const fn prefix(self) -> &'static str {
-        match self {
-            Self::Branch => "refs/heads/",
-            Self::Tag => "refs/tags/",
-        }
-    }
-
-    pub(super) const fn plural(self) -> &'static str {
-        match self {
-            Self::Branch => "branches",
-            Self::Tag => "tags",
-        }
-    }
-}
-
-/// The value of a ref. The ids differ for an annotated tag.
-pub(super) struct Target {
-    pub(super) object: String,
-    pub(super) commit: String,
-}
-
-impl Target {
-    fn new(id: &str) -> Self {
-        Self {
-            object: id.to_owned(),
-            commit: id.to_owned(),
-        }
-    }
-}
-
-/// Returns the current value of a push's ref, which is [`NO_COMMIT`] if it does not exist.
-pub(super) async fn target<S: Store>(
-    jobs: &Jobs<'_, S>,
-    repository: &Repository,
-    push: &Push,
-) -> Result<Target, String> {
-    let kind = Kind::of(push);
-    let listed = list(jobs, repository, kind)
-        .await
-        .map_err(|error| error.to_string());
-    let mut all = listed
-        .and_then(|list| parse(&list, kind))
-        .map_err(|error| {
-            format!(
-                "could not list the {} of {}: {error}",
-                kind.plural(),
-                repository.url
-            )
-        })?;
-    Ok(all
-        .remove(&push.branch)
-        .unwrap_or_else(|| Target::new(NO_COMMIT)))
-}
-
 /// Reads the list to the end of one kind. Branches come before tags.
 pub(super) async fn list<S: Store>(
     jobs: &Jobs<'_, S>,
     repository: &Repository,
     kind: Kind,
-) -> Result<Vec<u8>, RequestError> {
+) -> Result<Refs, RequestError> {
     let url = format!(
         "{}/{}.git/info/refs?service=git-upload-pack",
         repository.forge_url, repository.path
@@ -97,10 +33,17 @@ pub(super) async fn list<S: Store>(
     let list = http::read_until(&mut response, |list| {
         list.len() >= LIST_BYTES_MAX || is_past(list, kind)
     });
-    Ok(list.await?)
+    let (list, mut refs) = (list.await?, Refs::new());
+    for listed in [Kind::Branch, Kind::Tag]
+        .into_iter()
+        .filter(|it| *it <= kind)
+    {
+        refs.insert(listed, parse(&list, listed)?);
+    }
+    Ok(refs)
 }
 
-pub(super) fn parse(list: &[u8], kind: Kind) -> Result<BTreeMap<String, Target>, String> {
+pub(super) fn parse(list: &[u8], kind: Kind) -> Result<BTreeMap<String, RefValue>, String> {
     if !list.starts_with(LIST_START) {
         return Err("the forge answered without a list".into());
     }
@@ -116,7 +59,7 @@ pub(super) fn parse(list: &[u8], kind: Kind) -> Result<BTreeMap<String, Target>,
             && name.len() <= BRANCH_BYTES_MAX
         {
             all.entry(name.to_owned())
-                .or_insert_with(|| Target::new(id))
+                .or_insert_with(|| RefValue::new(id))
                 .commit = id.to_owned();
         }
     }

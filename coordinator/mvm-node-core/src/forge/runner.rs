@@ -4,15 +4,13 @@
 use std::{sync::Arc, time::Duration};
 
 use mvm_queue_core::{RawClaim, Report, RequestId};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout},
 };
 
-use super::{
-    Forges, Jobs, TASK_KIND, Task, dispatch::dispatch, report::report, rerun::perform, tags,
-};
+use super::{Forges, Jobs, TASK_KIND, Task};
 use crate::{
     consensus::Barrier,
     id::{self, IdMaker},
@@ -118,22 +116,7 @@ impl<S: Store> Runner<S> {
         let repositories = self.repositories.get();
         let task =
             Task::of(&claim.spec.clone().into()).ok_or("this node does not know the task")?;
-        let repository = Repository::find(&repositories, &task.push().repository);
-        let (id, attempt) = (&claim.job, claim.token.0);
-        let started = match &task {
-            Task::Dispatch(_) | Task::Reconcile(_) => {
-                dispatch(&jobs, repository?, id, attempt, &task).await?
-            }
-            Task::Tag(push) => tags::dispatch(&jobs, repository?, id, attempt, push).await?,
-            Task::Rerun { check, force } => {
-                return perform(&jobs, repository?, id, check, *force).await;
-            }
-            Task::Report(check) | Task::Progress(check) => {
-                return report(&jobs, repository?, id, &task, check).await;
-            }
-            Task::Marker { .. } => return Ok(Value::Null),
-        };
-        Ok(json!({ "jobs": started }))
+        mvm_push::perform(&jobs, &repositories, &claim.job, claim.token.0, &task).await
     }
 
     /// Renews the lease, and returns when it is lost.

@@ -7,9 +7,10 @@ use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
+use super::secret;
 use crate::{
     id,
-    repository::{Forge, Repository, secret},
+    repository::{Forge, Repository},
 };
 
 /// The distance from this node's clock at which a signed time counts as a replay.

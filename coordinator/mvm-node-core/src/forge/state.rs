@@ -1,7 +1,5 @@
 //! The state that a node's webhook route, tasks and monitor share. It outlives a reload.
 
-use std::sync::atomic::AtomicBool;
-
 use super::{health::Health, rate_limit::RateLimits};
 
 /// A node's knowledge of its forges.
@@ -9,6 +7,4 @@ use super::{health::Health, rate_limit::RateLimits};
 pub(crate) struct Forges {
     pub(crate) health: Health,
     pub(super) limits: RateLimits,
-    /// Set once every member is known to support records.
-    pub(super) is_upgraded: AtomicBool,
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mvm_push::{Check, Status};
 use reqwest::{StatusCode, header::CONTENT_TYPE};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -10,7 +11,6 @@ use super::{
     Jobs,
     http::{self, RequestError},
     rate_limit::Traffic,
-    task::Check,
 };
 use crate::{
     repository::{Forge, Repository},
@@ -21,21 +21,6 @@ use crate::{
 const DESCRIPTION_CHARACTERS_MAX: usize = 140;
 /// A forge that hangs must not hold the places of other tasks for long.
 const TURN_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The state of a job, as a commit shows it. Statuses may be public, so none has text that a job's
-/// command could have written.
-#[derive(Debug, Eq, PartialEq)]
-pub(super) enum Status {
-    Queued,
-    Running,
-    Passed,
-    /// It passed, but no file matched its `artifacts`.
-    PassedWithoutArtifacts,
-    Failed,
-    Cancelled,
-    /// The job has no result, for this reason.
-    Error(String),
-}
 
 pub(super) async fn post<S: Store>(
     jobs: &Jobs<'_, S>,
@@ -55,7 +40,10 @@ pub(super) async fn post<S: Store>(
             .header(CONTENT_TYPE, "application/json")
             .body(body.to_string())
     });
-    let is_unfinished = matches!(status, Status::Queued | Status::Running);
+    let is_unfinished = matches!(
+        status,
+        Status::Queued | Status::Waiting(_) | Status::Running
+    );
     match sent.await {
         // GitLab refuses to repeat these states, and to go back from running to pending.
         Err(RequestError::Refused {
@@ -75,6 +63,7 @@ pub(super) fn request(
 ) -> (String, Value) {
     let (usual, on_gitlab, description) = match status {
         Status::Queued => ("pending", "pending", "Queued or running"),
+        Status::Waiting(cause) => ("pending", "pending", cause.as_str()),
         Status::Running => ("pending", "running", "Queued or running"),
         Status::Passed => ("success", "success", "Passed"),
         Status::PassedWithoutArtifacts => ("success", "success", "Passed, but kept no artifacts"),

@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderName};
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use mvm_push::{Check, Status};
 use mvm_queue_core::{JobId, JobSpec};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -9,9 +10,7 @@ use tempfile::NamedTempFile;
 use super::{
     Push, Task,
     health::Health,
-    signature,
-    status::{self, Status},
-    task::Check,
+    signature, status,
     webhook::{self, Delivery, NoJobs},
 };
 use crate::repository::{NO_COMMIT, Repository};
@@ -34,7 +33,11 @@ fn configure(
     let settings =
         toml::from_str(&text.replace("FILE", &format!("'{}'", file.path().display()))).unwrap();
     Ok((
-        Repository::all(vec![settings], Some("https://ci.example/"))?,
+        Repository::all(
+            vec![settings],
+            Some("https://ci.example/"),
+            &mvm_job_core::read_secret,
+        )?,
         file,
     ))
 }
@@ -42,7 +45,10 @@ fn configure(
 fn specs(repository: &Repository, push: &Push) -> Vec<JobSpec> {
     let plan = repository.plan(push, None);
     plan.iter()
-        .map(|job| job.spec(&JobId("P".into()), Vec::new()).unwrap())
+        .map(|job| {
+            job.spec(&JobId("P".into()), Vec::new(), &mvm_job_core::read_secret)
+                .unwrap()
+        })
         .collect()
 }
 

@@ -3,13 +3,13 @@
 
 use axum::http::HeaderMap;
 use mvm_job_core::RepositoryUrl;
+use mvm_push::Kind;
 use serde_json::Value;
 
 use super::{
     Push, Task,
     health::Health,
     http::excerpt,
-    refs::Kind,
     signature::{header, is_verified, json},
 };
 use crate::repository::{BRANCH_BYTES_MAX, Forge, NO_COMMIT, Repository, is_commit};
@@ -132,6 +132,7 @@ fn ref_push(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> 
         .unwrap_or(&payload["head_commit"]);
     Ok(task_of(Push {
         before: commit(payload, "/before").ok(),
+        forced: payload["forced"].as_bool(),
         tag: kind == Kind::Tag,
         ..push_to(repository, name, revision)?.with_commit(head)
     }))

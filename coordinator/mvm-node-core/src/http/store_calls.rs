@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     consensus::{Barrier, Proposal, Reading},
-    forge, id,
+    id,
     store::{Deadline, Store},
 };
 
@@ -97,7 +97,9 @@ pub(super) async fn propose<S: Store>(
     if let Change::Retry { job, .. } = &change
         && !app.host.repositories.get().is_empty()
     {
-        let expected = forge::expect_retry(&app.jobs(), job).await;
+        // Time for this change, and for the retry.
+        let delay = 2 * crate::store::GIVE_UP_AFTER;
+        let expected = mvm_push::expect_retry(&app.jobs(), job, delay).await;
         expected.map_err(|detail| Problem::not_prepared(detail).of_request(request))?;
     }
     let command = Command {

@@ -129,14 +129,15 @@ async fn store<S: Store>(app: Arc<App<S>>, task: Task, delivery: String) -> Opti
     let (began, jobs) = (Instant::now(), app.jobs());
     loop {
         let attempt = async {
-            if !matches!(task, Task::Dispatch(_)) && !jobs.is_upgraded().await? {
+            if !matches!(task, Task::Dispatch(_)) && !jobs.world().is_upgraded().await? {
                 return Ok(Stored::NotUpgraded);
             }
-            let spec = forge::in_order(&jobs, &task, &delivery).await?;
-            jobs.submit(spec).await.map(|stored| match stored {
-                (task, false) => Stored::New(task),
-                (task, true) => Stored::Before(task),
-            })
+            mvm_push::accept(&jobs, &task, &delivery)
+                .await
+                .map(|stored| match stored {
+                    (task, false) => Stored::New(task),
+                    (task, true) => Stored::Before(task),
+                })
         };
         match attempt.await {
             Ok(stored) => return Some(stored),

@@ -7,8 +7,8 @@ mod error;
 mod perform;
 mod request;
 
-pub(super) use self::perform::perform;
-pub(crate) use self::{
+pub(crate) use self::perform::perform;
+pub use self::{
     error::RerunError,
-    request::{rerun, retry},
+    request::{Requested, rerun, rerun_result, retry},
 };

@@ -7,31 +7,29 @@ use serde_json::{Value, json};
 
 use super::RerunError;
 use crate::{
-    forge::{
-        Jobs,
-        contents::{Plan, plan},
-        dispatch::{head, history},
-        heads,
-        keys::{Role, job_key, name_of, rerun_key},
-        refs::Kind,
-        report::failed_dependency,
-        submit::{Submitter, awaited_names, has_file_error},
-        tags::later_release,
-        task::{Check, NOT_STARTED},
-    },
+    World,
+    dispatch::{head, received},
+    heads,
+    history::History,
+    keys::{Role, job_key, name_of, rerun_key},
+    plan::{Plan, plan},
     repository::{NO_COMMIT, PlannedJob, Repository},
-    store::Store,
+    results::failed_dependency,
+    submit::{Submitter, awaited_names, has_file_error},
+    tags::later_release,
+    task::{Check, NOT_STARTED},
+    turns::Turns,
 };
 
-/// Performs a [`Task::Rerun`](crate::forge::Task::Rerun). Its result has the new job or the refusal.
-pub(in crate::forge) async fn perform<S: Store>(
-    jobs: &Jobs<'_, S>,
+/// Performs a [`Task::Rerun`](crate::Task::Rerun). Its result has the new job or the refusal.
+pub(crate) async fn perform(
+    world: &dyn World,
     repository: &Repository,
     task: &JobId,
     check: &Check,
     force: bool,
 ) -> Result<Value, String> {
-    let rerun = Rerun::read(jobs, repository, check).await?;
+    let rerun = Rerun::read(world, repository, check).await?;
     let result = match rerun.permit(force).await {
         Ok(()) => Ok(rerun.submit(task).await?),
         Err(RerunError::Unavailable(problem)) => return Err(problem),
@@ -41,8 +39,8 @@ pub(in crate::forge) async fn perform<S: Store>(
 }
 
 /// A job that is to run again, with the state of its push.
-pub(super) struct Rerun<'a, S> {
-    jobs: &'a Jobs<'a, S>,
+pub(super) struct Rerun<'a> {
+    world: &'a dyn World,
     repository: &'a Repository,
     check: &'a Check,
     plan: Plan,
@@ -51,17 +49,17 @@ pub(super) struct Rerun<'a, S> {
     is_file: bool,
 }
 
-impl<'a, S: Store> Rerun<'a, S> {
+impl<'a> Rerun<'a> {
     pub(super) async fn read(
-        jobs: &'a Jobs<'a, S>,
+        world: &'a dyn World,
         repository: &'a Repository,
         check: &'a Check,
     ) -> Result<Self, String> {
         Ok(Self {
-            plan: plan(jobs, repository, &check.push).await?,
-            current: jobs.current_jobs(check).await?,
-            is_file: has_file_error(jobs, &check.push, &check.name).await?,
-            jobs,
+            plan: plan(world, repository, &check.push).await?,
+            current: world.current_jobs(check).await?,
+            is_file: has_file_error(world, &check.push, &check.name).await?,
+            world,
             repository,
             check,
         })
@@ -111,8 +109,13 @@ impl<'a, S: Store> Rerun<'a, S> {
                 quoted(&need.name)
             )));
         }
+        if today.is_some_and(|it| !it.deployment)
+            && let Some(cause) = self.overtaken(name).await?
+        {
+            return refuse(format!("{cause}, which it needs; run that again first"));
+        }
         let deploys =
-            today.is_some_and(|it| it.deployment) || Role::of(&old.spec, push) == Role::Deployment;
+            today.is_some_and(|it| it.deployment) || Role::of(&old.spec) == Role::Deployment;
         if force || (!deploys && matches!(old.state, JobState::Failed | JobState::Dead)) {
             return Ok(());
         }
@@ -130,7 +133,7 @@ impl<'a, S: Store> Rerun<'a, S> {
         } = self.check;
         let push_id = self.check.push_id();
         let mut submitter = Submitter {
-            jobs: self.jobs,
+            world: self.world,
             repository: self.repository,
             plan: &self.plan,
             push,
@@ -165,10 +168,10 @@ impl<'a, S: Store> Rerun<'a, S> {
                     None
                 }
                 None if self.is_file || needs.contains(&planned.name) => {
-                    match self.jobs.runs(push, first_key.clone()).await?.pop() {
+                    match self.world.runs(push, first_key.clone()).await?.pop() {
                         // An earlier attempt has submitted it.
                         Some(run)
-                            if self.jobs.check_of(&run.id).await?.is_none() || run.id > *task =>
+                            if self.world.check_of(&run.id).await?.is_none() || run.id > *task =>
                         {
                             run.spec.idempotency_key
                         }
@@ -202,7 +205,7 @@ impl<'a, S: Store> Rerun<'a, S> {
         submitter
             .report(|id| !self.check.siblings.contains(id))
             .await?;
-        let new = self.jobs.replacement(push, job).await?;
+        let new = self.world.replacement(push, job).await?;
         Ok(new.ok_or("the new job was removed at once")?.id)
     }
 
@@ -212,7 +215,7 @@ impl<'a, S: Store> Rerun<'a, S> {
             .unwrap_or_default()
             .inputs
         {
-            if self.jobs.get(&input).await?.is_none() {
+            if self.world.get(&input).await?.is_none() {
                 return Ok(run.state.is_finished());
             }
         }
@@ -220,17 +223,16 @@ impl<'a, S: Store> Rerun<'a, S> {
     }
 
     async fn cancel_earlier_runs(&self, first_key: String) -> Result<(), String> {
-        let mut runs = self.jobs.runs(&self.check.push, first_key).await?;
+        let mut runs = self.world.runs(&self.check.push, first_key).await?;
         runs.pop();
-        // A deployment that has begun meanwhile continues, and the new one waits for it.
-        let deploys = |run: &Job| {
-            run.claimed_by.is_some() && Role::of(&run.spec, &self.check.push) == Role::Deployment
-        };
-        runs.retain(|run| !run.state.is_finished() && !deploys(run));
+        runs.retain(|run| !run.state.is_finished());
         for run in runs {
-            self.jobs
-                .cancel(run.id, "a job that it needs runs again".into())
-                .await?;
+            let reason = "a job that it needs runs again".into();
+            match Role::of(&run.spec) {
+                // If it has begun meanwhile, it continues, and the new one waits for it.
+                Role::Deployment => self.world.withdraw(run.id, reason).await?,
+                _ => self.world.cancel(run.id, reason).await?,
+            }
         }
         Ok(())
     }
@@ -238,35 +240,51 @@ impl<'a, S: Store> Rerun<'a, S> {
     /// Returns the reason why the commit counts as replaced, for a deployment or for any other job.
     async fn replaced(&self, deployment: Option<&str>) -> Result<Option<String>, String> {
         let Self {
-            jobs,
+            world,
             repository,
             check,
             ..
         } = *self;
         let push = &check.push;
-        let history = history(jobs, check.push_id(), push).await?;
-        let mut head = head(jobs, repository, push, &history).await?;
+        let received = received(world, check.push_id()).await?;
+        let history = History::read(world, push, received, Default::default()).await?;
+        let mut head = head(world, repository, push, &history).await?;
         if head == push.revision && !push.fork {
             // The forge's list may lag behind its webhooks.
-            let mut recorded = heads::read(jobs, repository, Kind::of(push)).await?;
-            head = recorded
-                .branches
-                .remove(&push.branch)
+            head = heads::recorded(world, repository, push)
+                .await?
                 .map_or(head, |it| it.commit);
         }
         let name = quoted(&push.branch).to_string();
-        Ok(match deployment {
+        let cause = match deployment {
             _ if head == NO_COMMIT && push.fork => Some("the pull request was closed".into()),
             _ if head == NO_COMMIT => Some(format!("{name} was deleted")),
             _ if head != push.revision => Some(format!(
                 "commit {:.8} was replaced: {name} is now at {head:.8}",
                 push.revision
             )),
-            Some(job) if push.tag => later_release(jobs, repository, check.push_id(), push, job)
+            Some(job) if push.tag => later_release(world, repository, check.push_id(), push, job)
                 .await?
                 .map(|later| format!("{name} was replaced by the later tag {}", quoted(later))),
             _ => None,
-        })
+        };
+        match (cause, deployment) {
+            (None, Some(job)) => self.overtaken(job).await,
+            (cause, _) => Ok(cause),
+        }
+    }
+
+    async fn overtaken(&self, name: &str) -> Result<Option<String>, String> {
+        let turns = Turns {
+            world: self.world,
+            plan: &self.plan,
+            push: &self.check.push,
+            push_id: self.check.push_id(),
+        };
+        match self.plan.job(name) {
+            Some(job) => turns.overtaken(job).await,
+            None => Ok(None),
+        }
     }
 
     fn run_of(&self, name: &str) -> Option<&Job> {

@@ -1,0 +1,50 @@
+//! Reads the job file of a push, and plans its jobs.
+
+use crate::{
+    Push, World,
+    repository::{PlannedJob, Repository},
+};
+
+/// The jobs of a push, by today's configuration.
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) jobs: Vec<PlannedJob>,
+    /// Whether the commit has a jobs file.
+    pub(crate) has_file: bool,
+}
+
+impl Plan {
+    /// Removes the deployments, and the jobs that need one.
+    pub(crate) fn keep_tests(&mut self) {
+        let mut removed = Vec::new();
+        self.jobs.retain_mut(|job| {
+            job.needed_by_deployment = false;
+            let deploys = job.deployment || job.needs.iter().any(|need| removed.contains(need));
+            removed.extend(deploys.then(|| job.name.clone()));
+            !deploys
+        });
+    }
+
+    pub(crate) fn job(&self, name: &str) -> Option<&PlannedJob> {
+        self.jobs.iter().find(|job| job.name == name)
+    }
+}
+
+/// Returns an error unless the forge delivers the jobs file, or shows that the commit has none.
+pub(crate) async fn plan(
+    world: &dyn World,
+    repository: &Repository,
+    push: &Push,
+) -> Result<Plan, String> {
+    let file = match &repository.jobs_file {
+        Some(path) => world
+            .file(repository, &push.revision, path)
+            .await
+            .map_err(|error| format!("could not read {path} at {}: {error}", push.revision))?,
+        None => None,
+    };
+    Ok(Plan {
+        jobs: repository.plan(push, file.as_deref()),
+        has_file: file.is_some(),
+    })
+}

@@ -1,0 +1,195 @@
+//! The meaning of a job's end, and the job whose result a status shows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mvm_job_core::{KEPT_FIELD, may_be_violation};
+use mvm_queue_core::{
+    Attempt, AttemptOutcome, Job, JobId, JobState, Lookup, OUTCOME_UNKNOWN, generic, is_deployment,
+};
+use mvm_text::listed;
+
+use crate::{
+    Check, NOT_STARTED, Push, Status, TASK_KIND, Task, World,
+    keys::{is_rerun, job_key, name_of, ref_key},
+    task::{key, no_host_cause},
+};
+
+/// How much a job says about its commit. A status shows the greatest.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+enum Weight {
+    Withdrawn,
+    Skipped,
+    Tested,
+    Undeployed,
+    Failed,
+}
+
+impl Weight {
+    fn of(job: &Job, push: &Push) -> Self {
+        let deploys = is_deployment(&job.spec);
+        match job.state {
+            JobState::Failed | JobState::Dead => Self::Failed,
+            JobState::Cancelled if !is_prevented(job) && failed_dependency(job).is_none() => {
+                Self::Withdrawn
+            }
+            // A job runs for a tag only on request, so the reason why it did not must be shown.
+            JobState::Cancelled if deploys || push.tag => Self::Undeployed,
+            JobState::Cancelled => Self::Skipped,
+            _ if is_unknown(job) => Self::Failed,
+            state if deploys && !state.is_finished() => Self::Undeployed,
+            _ => Self::Tested,
+        }
+    }
+}
+
+/// Returns the job that a status shows: the worst of each ref's latest results. A fork's job never
+/// replaces a branch's. If the forge keeps the refs apart, the status is not `shared`.
+pub(crate) async fn shown(
+    world: &dyn World,
+    own: &Check,
+    is_shared: bool,
+) -> Result<Option<(Check, Job)>, String> {
+    let mut checks = BTreeMap::new();
+    for task in world.find(Lookup::Concurrency(own.status_key())).await? {
+        let check = Task::of(&task.spec).and_then(Task::into_check);
+        checks.extend(check.map(|it| (it.job.clone(), it)));
+    }
+    checks.retain(|_, it| is_shared || ref_key(&it.push) == ref_key(&own.push));
+    checks.insert(own.job.clone(), own.clone());
+    let (mut decided, mut ranked) = (BTreeSet::new(), Vec::new());
+    while let Some((id, check)) = checks.pop_last() {
+        let Some(job) = world.get(&id).await? else {
+            continue;
+        };
+        let job = violation(world, &check.push, check.push_id(), &job)
+            .await?
+            .unwrap_or(job);
+        let weight = Weight::of(&job, &check.push);
+        let is_result = weight != Weight::Withdrawn;
+        // A failure stands until the run that replaces it has a result.
+        if weight != Weight::Failed && world.replacement(&check.push, &id).await?.is_some() {
+            continue;
+        }
+        if !is_result || decided.insert(ref_key(&check.push)) {
+            ranked.push((
+                (is_result, !check.push.fork, weight, id == own.job, id),
+                check,
+                job,
+            ));
+        }
+    }
+    Ok(ranked
+        .into_iter()
+        .max_by(|a, b| a.0.cmp(&b.0))
+        .map(|(_, check, job)| (check, job)))
+}
+
+/// Returns an earlier run of a shard that may have found a violation. A later run tries other
+/// interleavings, so its success says nothing about that.
+pub(crate) async fn violation(
+    world: &dyn World,
+    push: &Push,
+    push_id: &JobId,
+    job: &Job,
+) -> Result<Option<Job>, String> {
+    if !is_rerun(job) || job.spec.payload["shard"].is_null() {
+        return Ok(None);
+    }
+    let has_failed = |it: &Attempt| {
+        it.started_at_ms.is_some()
+            && it.outcome == Some(AttemptOutcome::Failed)
+            && it.error.as_deref().is_none_or(may_be_violation)
+    };
+    for run in world
+        .runs(push, job_key(push_id, push, name_of(job)))
+        .await?
+    {
+        if run.id != job.id && world.attempts(&run.id).await?.iter().any(has_failed) {
+            return Ok(Some(run));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether a job is a deployment that began, and whose worker has not reported its end.
+pub fn is_unknown<J>(job: &generic::Job<J>) -> bool {
+    matches!(job.state, JobState::InProgress | JobState::Dead)
+        && job
+            .error
+            .as_ref()
+            .is_some_and(|it| it.starts_with(OUTCOME_UNKNOWN))
+}
+
+pub(crate) async fn status_of(world: &dyn World, job: Option<&Job>) -> Result<Status, String> {
+    let Some(job) = job else {
+        return Ok(Status::Error(
+            "The job was removed before its result was reported".into(),
+        ));
+    };
+    let (error, labels) = (job.error.as_deref().unwrap_or_default(), &job.spec.labels);
+    let is_unclaimed = job.claimed_by.is_none();
+    Ok(match job.state {
+        JobState::Pending
+            if is_unclaimed
+                && !labels.is_empty()
+                && world
+                    .of_key(key(&[&no_host_cause(&job.id)]))
+                    .await?
+                    .is_some() =>
+        {
+            Status::Error(format!("{NOT_STARTED}no host has {}", listed(labels)))
+        }
+        JobState::InProgress if is_unknown(job) => Status::Error(format!(
+            "Outcome unknown. It holds its target until its time limit, or: mvm-ci job release {}",
+            job.id
+        )),
+        JobState::Dead if is_unknown(job) => Status::Error(
+            "Outcome unknown: it began, but did not report its end; check its target".into(),
+        ),
+        JobState::Pending => Status::Queued,
+        JobState::Claimed | JobState::InProgress => Status::Running,
+        JobState::Completed
+            if job.spec.payload["artifacts"][0].is_string()
+                && job.result.as_ref().is_some_and(|it| it[KEPT_FIELD] == 0) =>
+        {
+            Status::PassedWithoutArtifacts
+        }
+        JobState::Completed => Status::Passed,
+        JobState::Failed if !world.was_started(&job.id).await? => {
+            Status::Error(format!("{NOT_STARTED}{error}"))
+        }
+        JobState::Failed => Status::Failed,
+        JobState::Dead => Status::Error("All attempts failed or were lost".into()),
+        JobState::Cancelled if is_prevented(job) => Status::Error(error.into()),
+        JobState::Cancelled => match failed_dependency(job) {
+            Some(id) => match world
+                .get(id)
+                .await?
+                .filter(|need| need.spec.kind != TASK_KIND)
+            {
+                Some(need) => Status::Error(format!(
+                    "{NOT_STARTED}it needs {}, which did not succeed",
+                    name_of(&need)
+                )),
+                None => Status::Error(format!("{NOT_STARTED}{error}")),
+            },
+            None => Status::Cancelled,
+        },
+    })
+}
+
+/// Returns the dependency because of which the queue has cancelled a job. Only the error has it.
+pub fn failed_dependency<J>(job: &generic::Job<J>) -> Option<&JobId> {
+    let is_given_up = job.state == JobState::Cancelled && job.claimed_by.is_none();
+    let error = job.error.as_ref().filter(|_| is_given_up)?;
+    let (id, _) = error
+        .strip_prefix("dependency ")?
+        .split_once(" ended as ")?;
+    job.spec.dependencies.iter().find(|it| it.0 == id)
+}
+
+fn is_prevented(job: &Job) -> bool {
+    job.error
+        .as_ref()
+        .is_some_and(|error| error.starts_with(NOT_STARTED))
+}

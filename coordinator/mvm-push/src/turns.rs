@@ -1,0 +1,227 @@
+//! The order of deployments at a target.
+//!
+//! A deployment has a turn at its target, and so has each job that tests it there. A later
+//! deployment waits for the turns that exist when it is submitted, so no two wait for each other.
+
+use std::collections::BTreeSet;
+
+use mvm_queue_core::{Change, Concurrency, Job, JobId, JobSpec, Lookup, is_deployment};
+use mvm_text::quoted;
+
+use crate::{
+    Push, TASK_KIND, Task, Turn, World,
+    keys::{Role, key_in, name_of, ref_key},
+    plan::Plan,
+    repository::PlannedJob,
+    task::key,
+};
+
+/// Identifies a target. Without a name, each branch is one, and all tags together are one.
+pub(crate) fn target_key(push: &Push, name: Option<&str>) -> String {
+    let repository = push.repository.identity();
+    match name {
+        Some(name) => key(&["target", repository, name]),
+        None if push.tag => key(&["target of tags", repository]),
+        None => key(&["target of a branch", &ref_key(push)]),
+    }
+}
+
+/// The targets, as the jobs of one push see them.
+#[derive(Clone, Copy)]
+pub(crate) struct Turns<'a> {
+    pub(crate) world: &'a dyn World,
+    pub(crate) plan: &'a Plan,
+    pub(crate) push: &'a Push,
+    pub(crate) push_id: &'a JobId,
+}
+
+impl<'a> Turns<'a> {
+    /// Returns the changes that give a new job its turns.
+    pub(crate) fn take(self, job: &'a PlannedJob, id: &JobId) -> Vec<Change> {
+        let mut used = self.used_by(job);
+        used.dedup_by_key(|it| it.target.clone());
+        let take = |deployment: &PlannedJob| {
+            let turn = Turn {
+                job: id.clone(),
+                push_id: self.push_id.clone(),
+                deployment: deployment.name.clone(),
+                target: deployment.target.clone(),
+            };
+            let marker = Task::Marker {
+                push: self.push.clone(),
+                name: job.name.clone(),
+                turn: Some(turn),
+            };
+            let cause = format!("{id} {}", deployment.name);
+            let spec = JobSpec {
+                idempotency_key: key_in(&self.group(), &cause),
+                concurrency: Some(Concurrency {
+                    key: self.target(deployment),
+                    limit: 1,
+                }),
+                ..marker.spec_after(&cause, vec![id.clone()])
+            };
+            self.world.submission(self.world.new_id(), spec)
+        };
+        used.into_iter().map(take).collect()
+    }
+
+    /// Returns the jobs that must end before a new deployment starts.
+    pub(crate) async fn before(self, deployment: &PlannedJob) -> Result<Vec<JobId>, String> {
+        let (mut earlier, mut known) = (BTreeSet::new(), BTreeSet::new());
+        for marker in self
+            .world
+            .find(Lookup::UnfinishedOfGroup(self.group()))
+            .await?
+        {
+            if let Some(Task::Marker {
+                push,
+                turn: Some(turn),
+                ..
+            }) = Task::of(&marker.spec)
+            {
+                if self.precedes(&push, &turn, deployment) {
+                    earlier.insert(turn.job.clone());
+                }
+                known.insert(turn.job);
+            }
+        }
+        // Earlier releases stored no turns.
+        let mut others = self.world.unfinished(self.push).await?;
+        for planned in self
+            .plan
+            .jobs
+            .iter()
+            .filter(|it| it.deployment && self.push.tag)
+        {
+            let serial = Role::Deployment.concurrency_key(self.push, &planned.name);
+            let namesakes = self
+                .world
+                .find(Lookup::UnfinishedOfConcurrency(serial.unwrap_or_default()))
+                .await?;
+            others.extend(
+                namesakes
+                    .into_iter()
+                    .filter(|job| job.spec.payload["tag"].is_string()),
+            );
+        }
+        others.retain(|job| {
+            !known.contains(&job.id)
+                && (is_deployment(&job.spec) || name_of(job) == deployment.name)
+        });
+        earlier.extend(others.into_iter().map(|job| job.id));
+        Ok(earlier.into_iter().collect())
+    }
+
+    fn precedes(self, push: &Push, turn: &Turn, deployment: &PlannedJob) -> bool {
+        if turn.push_id == *self.push_id {
+            // Within a push, `needs` orders the deployments that name no target.
+            return turn.deployment == deployment.name
+                || (turn.target.is_some() && turn.target == deployment.target);
+        }
+        // After an edit of the job file, any of its deployments may stand for the earlier one.
+        let is_edited = self
+            .plan
+            .job(&turn.deployment)
+            .is_none_or(|today| !today.deployment || today.target != turn.target);
+        target_key(push, turn.target.as_deref()) == self.target(deployment)
+            || (is_edited && target_key(push, None) == target_key(self.push, None))
+    }
+
+    /// Returns the reason why a new run of a job would come too late: a deployment would take its
+    /// target back, and a test would see another commit there.
+    pub(crate) async fn overtaken(self, job: &'a PlannedJob) -> Result<Option<String>, String> {
+        if job.always {
+            return Ok(None);
+        }
+        for deployment in self.used_by(job) {
+            let mut markers = self
+                .world
+                .search(Lookup::Concurrency(self.target(deployment)));
+            while let Some(marker) = markers.next().await?
+                && marker.id > *self.push_id
+            {
+                let Some(Task::Marker {
+                    push,
+                    name,
+                    turn: Some(turn),
+                }) = Task::of(&marker.spec)
+                else {
+                    continue;
+                };
+                let is_ours = push.revision == self.push.revision;
+                if is_ours && name == deployment.name {
+                    break;
+                }
+                // To undo a forced rollback is no step back.
+                let is_rollback = job.deployment && turn.push_id < *self.push_id;
+                if !is_ours
+                    && !is_rollback
+                    && name == turn.deployment
+                    && self.may_run(&turn.job).await?
+                {
+                    return Ok(Some(format!(
+                        "commit {:.8} of {} has replaced the deployment {}",
+                        push.revision,
+                        quoted(&push.branch),
+                        quoted(&deployment.name)
+                    )));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns false if a job has ended without running.
+    async fn may_run(self, id: &JobId) -> Result<bool, String> {
+        let job = self.world.get(id).await?;
+        Ok(job.is_none_or(|job| !job.state.is_finished()) || self.world.was_started(id).await?)
+    }
+
+    /// Returns the job if it deploys, and otherwise the nearest deployments that it needs.
+    fn used_by(self, job: &'a PlannedJob) -> Vec<&'a PlannedJob> {
+        if job.deployment {
+            return vec![job];
+        }
+        let needs = job.needs_through(&self.plan.jobs, |need| !need.deployment);
+        self.plan
+            .jobs
+            .iter()
+            .filter(|it| it.deployment && needs.contains(&it.name))
+            .collect()
+    }
+
+    fn target(self, deployment: &PlannedJob) -> String {
+        target_key(self.push, deployment.target.as_deref())
+    }
+
+    fn group(self) -> String {
+        key(&["turns", self.push.repository.identity()])
+    }
+}
+
+/// Returns the unfinished jobs whose turn at its target a deployment waits for, the oldest first.
+pub async fn awaited_turns(world: &dyn World, deployment: &Job) -> Result<Vec<Job>, String> {
+    let mut awaited = Vec::new();
+    // A gate is the last dependency, of the deployment or of another gate.
+    let mut gate = deployment
+        .spec
+        .dependencies
+        .last()
+        .cloned()
+        .filter(|_| is_deployment(&deployment.spec));
+    while let Some(id) = gate
+        && let Some(task) = world
+            .get(&id)
+            .await?
+            .filter(|it| it.spec.kind == TASK_KIND && !it.state.is_finished())
+    {
+        for id in &task.spec.dependencies {
+            awaited.extend(world.get(id).await?);
+        }
+        gate = task.spec.dependencies.last().cloned();
+    }
+    awaited.retain(|job| job.spec.kind != TASK_KIND && !job.state.is_finished());
+    awaited.sort_by_key(|job| job.id.clone());
+    Ok(awaited)
+}
