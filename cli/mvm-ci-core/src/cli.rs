@@ -156,8 +156,8 @@ pub enum Command {
     Merge(MergeArgs),
 }
 
-/// Flags of `mvm-ci serve`. All but `restore` are also configuration keys and environment
-/// variables; flags override variables, and variables override the file.
+/// Flags of `mvm-ci serve`. All but `restore` and `replace` are also configuration keys and
+/// environment variables; flags override variables, and variables override the file.
 #[derive(Debug, Args)]
 #[command(after_help = serve_help())]
 pub struct ServeArgs {
@@ -180,10 +180,14 @@ pub struct ServeArgs {
     /// Maximum number of jobs that this node runs at once [default: 0]
     #[arg(long, value_name = "JOBS")]
     pub slots: Option<u32>,
-    /// Creates the cluster from a backup or a stopped node's data directory; use on node 1, with an
-    /// empty data directory
+    /// Creates the cluster from a backup or a stopped node's data directory; use on one node, with
+    /// an empty data directory
     #[arg(long, value_name = "FILE")]
     pub restore: Option<PathBuf>,
+    /// Makes the restored cluster replace the former one, whose nodes stop serving when they meet
+    /// it, and continues without hosts that are gone; omit it in a drill
+    #[arg(long, requires = "restore")]
+    pub replace: bool,
     /// All nodes, this one included, as ID=HOST or ID=HOST:HTTP:RAFT:STORE [default: this node
     /// alone]
     #[arg(long, value_name = "MEMBER,...", value_delimiter = ',')]

@@ -1,5 +1,7 @@
 //! Requests and responses about the members of a cluster.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +48,12 @@ pub struct MemberReport {
     pub problems: Vec<String>,
     /// The URLs of the repositories in its configuration.
     pub repositories: Vec<String>,
+    /// The settings that all members should share, each as its value or a digest.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+    /// The name that its cluster got when it was founded or restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<String>,
 }
 
 impl MemberReport {
@@ -57,6 +65,8 @@ impl MemberReport {
             workers: Vec::new(),
             problems: Vec::new(),
             repositories: Vec::new(),
+            settings: BTreeMap::new(),
+            cluster_name: None,
         }
     }
 }

@@ -48,6 +48,7 @@ mod request;
 pub mod restore;
 mod serve;
 pub mod store;
+mod succession;
 pub mod tls;
 pub mod worker;
 

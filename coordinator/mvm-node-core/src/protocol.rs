@@ -2,8 +2,12 @@
 //!
 //! [`crate::http`] serves these routes and [`crate::store`] calls them. Both depend on this module, and it depends on neither.
 
+use std::time::Duration;
+
 use mvm_store_core::{Incarnation, Reach, Record};
 use serde::{Deserialize, Serialize};
+
+use crate::{config::RetentionLimits, succession::Succession};
 
 /// Takes commands that a follower forwards, and answers the outcome of each.
 pub(crate) const PROPOSE: &str = "/internal/v1/propose";
@@ -13,6 +17,8 @@ pub(crate) const READ: &str = "/internal/v1/read";
 pub(crate) const LEAD: &str = "/internal/v1/lead";
 /// Takes nothing, and answers an [`Introduction`]. Served before the node has joined.
 pub(crate) const STANDING: &str = "/internal/v1/standing";
+/// Takes the sender's [`Introduction`], and answers nothing. Release e267d37b lacks it.
+pub(crate) const MEET: &str = "/internal/v1/meet";
 /// Takes nothing, and answers a [`mvm_api_core::MemberReport`]. Release b3ee9370 lacks it.
 pub(crate) const REPORT: &str = "/internal/v1/report";
 /// Takes nothing, makes a backup, and answers the outcome.
@@ -66,9 +72,9 @@ impl Standing {
     }
 }
 
-/// The answer to [`STANDING`].
+/// A node's report of itself to another node.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Introduction {
+pub struct Introduction {
     #[serde(flatten)]
     pub(crate) standing: Standing,
     /// Release a8cd51e sends none.
@@ -77,6 +83,12 @@ pub(crate) struct Introduction {
 }
 
 impl Introduction {
+    /// The node's data directory, and those of the voters that it knows.
+    pub(crate) fn directories(&self) -> impl Iterator<Item = Incarnation> {
+        let voters = self.condition.iter().flat_map(|it| it.electorates.concat());
+        voters.map(|it| it.1).chain([self.standing.incarnation()])
+    }
+
     /// The condition that the node reports, or the one that follows from its phase.
     pub(crate) fn condition(&self) -> Condition {
         let data = match self.standing.phase {
@@ -106,6 +118,15 @@ pub struct Condition {
     /// The node's HTTP port by its own `members` and by `listen`, which differ behind a proxy.
     #[serde(default)]
     pub(crate) http_ports: Option<[u16; 2]>,
+    /// The node's own limits. Release e267d37b sends none.
+    pub(crate) retention: Option<RetentionLimits>,
+    /// Its `lease_ms`, likewise.
+    pub(crate) lease: Option<Duration>,
+    /// The replacement in which the node's cluster is the successor or the predecessor.
+    pub(crate) succession: Option<Succession>,
+    /// Whether the node waits to restore a backup, so that no other may found a cluster.
+    #[serde(default)]
+    pub(crate) restores: bool,
 }
 
 impl Condition {
@@ -118,6 +139,10 @@ impl Condition {
             leader: None,
             record: Record::default(),
             http_ports: None,
+            retention: None,
+            lease: None,
+            succession: None,
+            restores: false,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Validates a backup before node 1 founds a cluster from it, and converts a stopped node's data
+//! Validates a backup before a node founds a cluster from it, and converts a stopped node's data
 //! directory into a backup.
 //!
 //! [`crate::join`] admits the other nodes, and [`crate::store`] creates backups.
@@ -8,20 +8,35 @@ use std::{
     fs::{self, File, TryLockError},
     os::unix::ffi::{OsStrExt as _, OsStringExt as _},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
+use futures_util::future::join_all;
 use mvm_queue_core::sql;
-use mvm_store_core::{Loss, Reach, Salvaged, SetAside};
+use mvm_store_core::{Addresses, Incarnation, Loss, Reach, Record, Salvaged, SetAside};
 use rusqlite::{Connection, OpenFlags};
 
 use crate::{
     join::{Directory, LOCK_FILE, STORE},
     protocol::Phase,
+    store::Peers,
 };
 
 /// In the data directory: what could be read of a store that has lost something. The operator
 /// decides whether to restore it.
 const PARTIAL: &str = "partial.sqlite";
+
+/// A request to found a cluster with the data of another one.
+#[derive(Clone, Copy, Debug)]
+pub struct Restore<'a> {
+    /// A backup, or the data directory of a stopped node.
+    pub from: &'a Path,
+    /// Whether the nodes of the former cluster must stop serving when they meet the new one.
+    pub replaces: bool,
+}
+
+/// The data directories and the record of a backup's cluster.
+type FormerMembers = (Vec<Incarnation>, Arc<Record>);
 
 /// An error from restoring a backup.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +49,7 @@ pub enum RestoreError {
         /// The problem with the file.
         detail: String,
     },
-    /// Only node 1 founds clusters.
+    /// Never returned: any node can restore.
     #[error(
         "could not restore on node {node}: a backup is restored on node 1, \
          and the others join it with empty data directories"
@@ -74,6 +89,9 @@ pub enum RestoreError {
 pub(crate) struct Source {
     path: PathBuf,
     is_temporary: bool,
+    former: FormerMembers,
+    /// See [`Restore::replaces`].
+    pub(crate) replaces: bool,
 }
 
 impl Source {
@@ -90,10 +108,11 @@ impl Source {
                 detail: "it is not a backup, and its newest changes are in other files; if it is a node's database, name the data directory".into(),
             });
         }
-        validate(path)?;
         Ok(Self {
             path: path.to_owned(),
             is_temporary: false,
+            former: validate(path)?,
+            replaces: false,
         })
     }
 
@@ -120,6 +139,8 @@ impl Source {
             let source = Self {
                 path: data_dir.join(format!("salvaged-{number}.sqlite")),
                 is_temporary: true,
+                former: FormerMembers::default(),
+                replaces: false,
             };
             match mvm_store_core::salvage(store, &source.path)
                 .map_err(|error| bad(error.to_string()))?
@@ -137,14 +158,36 @@ impl Source {
             fs::rename(&source.path, &file).map_err(|error| bad(error.to_string()))?;
             return Err(bad(last_resort(had, &loss, &file)));
         }
-        let (reach, source) =
+        let (reach, mut source) =
             whole.ok_or_else(|| bad("it is not a data directory, or it has no data".into()))?;
-        validate(&source.path).map_err(|error| match error {
+        source.former = validate(&source.path).map_err(|error| match error {
             RestoreError::Backup { detail, .. } => bad(detail),
             other => other,
         })?;
         tracing::info!(from = %from.display(), "restoring the data up to {reach}");
         Ok(source)
+    }
+
+    /// Returns the data directories that the restored cluster replaces.
+    ///
+    /// Restoring a node's own directory is the recovery from a lost majority, so it needs no
+    /// request. While that majority runs, it is a drill.
+    pub(crate) async fn replaced(&self, peers: &Peers) -> Option<&[Incarnation]> {
+        let (directories, record) = &self.former;
+        if self.replaces || !self.is_temporary {
+            return self.replaces.then_some(directories);
+        }
+        let (members, peers) = (record.members(&Addresses::new()), peers.without_addresses());
+        let addresses = members
+            .iter()
+            .map(|(id, it)| (*id, (it.address.host.clone(), it.address.raft_port)));
+        peers.set_addresses(addresses.collect());
+        let answers = join_all(members.keys().map(|it| peers.standing_of(*it))).await;
+        let running = answers
+            .iter()
+            .flatten()
+            .filter(|it| directories.contains(&it.incarnation()));
+        (2 * running.count() <= directories.len()).then_some(directories)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -187,7 +230,7 @@ fn last_resort(had: Option<Reach>, loss: &Loss, file: &Path) -> String {
 }
 
 /// Checks a whole backup. Writes nothing.
-fn validate(backup: &Path) -> Result<(), RestoreError> {
+fn validate(backup: &Path) -> Result<FormerMembers, RestoreError> {
     let bad = |detail: String| RestoreError::Backup {
         path: backup.to_owned(),
         detail,
@@ -225,7 +268,8 @@ fn validate(backup: &Path) -> Result<(), RestoreError> {
             sql::VERSION
         ))),
         Ok(version) => sql::check_version(version).map_err(|old| bad(old.to_string())),
-    }
+    }?;
+    Ok(mvm_store_core::members_of_backup(&connection))
 }
 
 /// Names a file as one that does not change. SQLite makes files beside any other, and the node may
@@ -242,14 +286,9 @@ fn unchanging(path: &Path) -> PathBuf {
     OsString::from_vec(name).into()
 }
 
-/// Refuses to restore anywhere but on a node 1 that has nothing.
+/// Refuses to restore anywhere but on a node that has nothing.
 pub(crate) fn check_target(directory: &Directory, path: &Path) -> Result<(), RestoreError> {
     let standing = directory.standing();
-    if standing.node != 1 {
-        return Err(RestoreError::NotTheFounder {
-            node: standing.node,
-        });
-    }
     if standing.phase != Phase::New || directory.had_data() {
         return Err(RestoreError::NotEmpty {
             path: path.to_owned(),

@@ -20,7 +20,7 @@ mod pulse;
 mod reload;
 mod work;
 
-use std::{future::Future, path::Path, sync::Arc, time::Duration};
+use std::{future::Future, sync::Arc, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use tokio::{
@@ -45,7 +45,7 @@ use crate::{
     join::{self, Directory},
     notify::Manager,
     reload::Live,
-    restore::{self, Source},
+    restore::{self, Restore, Source},
     store::{BACKUPS, ClusterStore, Store, keep_space, prepare_backups},
     worker::{Control, GIVE_BACK_TIMEOUT, Outputs},
 };
@@ -67,7 +67,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A shutdown takes about as long as the jobs take to end, and a leader hands over at once. A
 /// caller may stop waiting for it; nothing acknowledged is lost.
 ///
-/// With a `backup`, the node founds a cluster with its contents. This is only for node 1 with an
+/// With a `backup`, the node founds a cluster with its contents. This is only for a node with an
 /// empty data directory; the other nodes start without data, as for a new cluster. An incomplete
 /// backup fails before anything is written. `backup` may also be the data directory of a stopped
 /// node.
@@ -77,12 +77,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Must be called in a multi-threaded Tokio runtime with I/O and time.
 pub async fn serve(
     config: Config,
-    backup: Option<&Path>,
+    backup: Option<Restore<'_>>,
     reload: Reload,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
     let (stop, stop_request) = oneshot::channel();
-    let mut node = run(config, backup, reload, stop_request);
+    let mut node = run(config, backup.as_ref(), reload, stop_request);
     tokio::select! {
         ended = &mut node => return ended,
         () = shutdown => {}
@@ -95,7 +95,7 @@ pub async fn serve(
 #[boxed]
 async fn run(
     config: Config,
-    backup: Option<&Path>,
+    backup: Option<&Restore<'_>>,
     reload: Reload,
     mut shutdown: oneshot::Receiver<()>,
 ) -> Result<(), ServeError> {
@@ -103,17 +103,17 @@ async fn run(
     mvm_store_core::tune();
     mvm_store_core::properties::register();
     descriptors::make_room(config.access.connections_max);
-    let file = backup.filter(|path| !path.is_dir());
+    let file = backup.map(|it| it.from).filter(|path| !path.is_dir());
     let mut source = file.map(Source::backup).transpose()?;
     let _lock = prepare_data_directory(&config.data_dir)?;
     let mut directory = Directory::open(&config.data_dir, config.node_id)?;
     if let Some(backup) = backup {
         restore::check_target(&directory, &config.data_dir)?;
         directory.begin_restore()?;
-        if source.is_none() {
-            let salvaged = Source::salvage(backup, &config.data_dir);
-            source = Some(salvaged.inspect_err(|_refused| directory.end_restore())?);
-        }
+        let salvage = || Source::salvage(backup.from, &config.data_dir);
+        let found = source.take().map_or_else(salvage, Ok);
+        let found = found.inspect_err(|_refused| directory.end_restore())?;
+        source.insert(found).replaces = backup.replaces;
     }
     let access = AccessControl::open(&config)?;
     // It outlives the ports, so that no command reaches this node without finding its token.
@@ -147,6 +147,10 @@ async fn run(
     let store = ClusterStore::new(&config, directory.standing().clone(), access.client.clone());
     let record_file = directory.record_file();
     store.reset_record(record_file.record());
+    store.succession.set(directory.succession()?);
+    store
+        .restores
+        .set(directory.check_no_restore().is_err() && !directory.had_data());
     // This precedes serving other nodes, which must not mistake this node for a new one.
     part::give_up_store(&config, &store, &directory).await?;
     let control = Arc::new(Control::new(config.slots));

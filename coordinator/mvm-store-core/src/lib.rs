@@ -50,7 +50,7 @@ pub use self::{
         Compared, ENTRY_BYTES_MAX, Ended, OpenError, Rejected, Replica, Unconfirmed, View,
         WriteError,
     },
-    restore::restore,
+    restore::{members_of_backup, restore, restore_alone},
     room::{SHORT_BYTES, free_bytes},
     salvage::{Loss, Salvaged, reach, salvage},
     set_aside::SetAside,

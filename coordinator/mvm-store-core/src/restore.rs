@@ -6,13 +6,14 @@ use openraft::CommittedLeaderId;
 use rusqlite::Connection;
 
 use crate::{
-    database::Position,
+    database::{Position, create_private},
     disk::Folder,
     hiqlite::ImportError,
     log::{LOG_FOLDER, Log},
     options::Options,
+    record::{Addresses, Listing, Record, Stage, VERSION},
     state::first_path,
-    types::{Incarnation, LogId, Membership, StoredMembership, Vote, seats},
+    types::{Incarnation, LogId, Membership, StoredMembership, Vote, record_of, seats},
 };
 
 /// Makes the store of the node that founds it, with a backup as its database. The others have nothing, and get it from this
@@ -22,9 +23,50 @@ pub fn restore(
     backup: &Path,
     members: &BTreeMap<u64, Incarnation>,
 ) -> Result<(), ImportError> {
+    restore_with(options, backup, members, Record::default())
+}
+
+/// Like [`restore`], with this node as the only voter. The other `members` may join later.
+pub fn restore_alone(
+    options: &Options,
+    backup: &Path,
+    members: Addresses,
+) -> Result<(), ImportError> {
+    let listings = members.into_iter().map(|(node, address)| {
+        let mut listing = Listing::configured(address);
+        if node != options.node {
+            listing.stage = Stage::Joining;
+        }
+        (node, listing)
+    });
+    let record = Record {
+        revision: 1,
+        version: VERSION,
+        listings: listings.collect(),
+    };
+    let own = BTreeMap::from([(options.node, options.incarnation)]);
+    restore_with(options, backup, &own, record)
+}
+
+/// Returns the data directories and the record of the cluster that made a backup.
+pub fn members_of_backup(backup: &Connection) -> (Vec<Incarnation>, Arc<Record>) {
+    // The first release has no position, and all its directories have the default number.
+    let Ok(Position { membership, .. }) = Position::look(backup) else {
+        return (vec![Incarnation::default()], Arc::default());
+    };
+    let directories = membership.nodes().map(|(_, seat)| seat.incarnation);
+    (directories.collect(), record_of(membership.membership()))
+}
+
+fn restore_with(
+    options: &Options,
+    backup: &Path,
+    members: &BTreeMap<u64, Incarnation>,
+    record: Record,
+) -> Result<(), ImportError> {
     fs::create_dir_all(&options.folder)?;
     let first = LogId::new(CommittedLeaderId::new(1, options.node), 1);
-    let seats = seats(members.clone(), &Arc::default());
+    let seats = seats(members.clone(), &Arc::new(record));
     let position = Position {
         applied: Some(first),
         membership: StoredMembership::new(Some(first), Membership::from(seats)),
@@ -32,7 +74,7 @@ pub fn restore(
     };
     let path = first_path(&options.folder);
     // Without its mode: often nobody may write to a backup.
-    io::copy(&mut fs::File::open(backup)?, &mut fs::File::create(&path)?)?;
+    io::copy(&mut fs::File::open(backup)?, &mut create_private(&path)?)?;
     let connection = Connection::open(&path)?;
     connection.execute_batch(crate::hiqlite::CLEAN)?;
     Position::read(&connection).or_else(|_| {

@@ -11,7 +11,12 @@ mod check;
 mod delegate;
 mod workload;
 
-use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    num::NonZeroUsize,
+    path::PathBuf,
+    time::Duration,
+};
 
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 pub use mvm_check::checkers::{
@@ -23,10 +28,13 @@ pub use mvm_ci_core::cli::{
     DoctorArgs, DrainArgs, EngineArgs, FetchArgs, FlowArgs, FlowCommand, FlowUpArgs, GenerateArgs,
     GenerateTarget as Generated, ImageListArgs, LabArgs, ListArgs, ListFlowArgs, LogArgs,
     LogFormat, ModuleRef, NodeArgs, OneFlowArgs, OneJobArgs, OneNodeArgs, OneScheduleArgs,
-    ReplayArgs, ReportArgs, RetryFlowArgs, RunArgs, SendArgs, ServeArgs, ShrinkArgs, SshArgs,
-    StartArgs, StartWhat, TimeArg as When, WaitArgs, WorkArgs,
+    ReplayArgs, ReportArgs, RetryFlowArgs, RunArgs, SendArgs, ShrinkArgs, SshArgs, StartArgs,
+    StartWhat, TimeArg as When, WaitArgs, WorkArgs,
 };
-use mvm_node::auth::Scope;
+use mvm_node::{
+    auth::Scope,
+    config::{AuthMode, Member},
+};
 use mvm_queue::{JobId, Missed};
 
 pub use self::{
@@ -39,6 +47,21 @@ released_args! {
     struct Cli {
         command: Command = nested,
     }
+
+    /// Arguments of `mvm-ci serve`.
+    struct ServeArgs without ["replace"] {
+        config: Option<PathBuf> = optional,
+        node_id: Option<u64> = optional,
+        data_dir: Option<PathBuf> = optional,
+        listen: Option<SocketAddr> = optional,
+        cluster_listen: Option<IpAddr> = optional,
+        slots: Option<u32> = optional,
+        restore: Option<PathBuf> = optional,
+        members: Option<Vec<Member>> = optional_many,
+        auth: Option<AuthMode> = optional,
+        tokens: Option<PathBuf> = optional,
+        log: LogArgs = nested,
+    } defaults [replace]
 
     /// Arguments of `mvm-ci test`.
     struct TestArgs without ["deterministic", "ShardArgs", "ComposeArgs"] {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mvm_node_core::restore::Restore;
 use tokio::signal::unix::Signal;
 
 use crate::{
@@ -51,5 +52,7 @@ pub async fn serve_node(
     reload: Reload,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
+    let replaces = false;
+    let backup = backup.map(|from| Restore { from, replaces });
     mvm_node_core::serve(config.into_core(), backup, reload.0, shutdown).await
 }

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use mvm_node_core::{
     Reload,
     config::{Config, Settings, Sources},
+    restore::Restore,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -39,6 +40,8 @@ pub(super) async fn serve(arguments: ServeArgs) -> CommandResult<ExitCode> {
             () = hangup.terminal_closed() => {}
         }
     };
-    mvm_node_core::serve(config, arguments.restore.as_deref(), reload, shutdown).await?;
+    let (from, replaces) = (arguments.restore.as_deref(), arguments.replace);
+    let restore = from.map(|from| Restore { from, replaces });
+    mvm_node_core::serve(config, restore, reload, shutdown).await?;
     Ok(ExitCode::SUCCESS)
 }

@@ -12,6 +12,7 @@ mod file;
 mod member;
 mod origin;
 mod p2p;
+mod retention;
 mod secret;
 mod settings;
 #[cfg(test)]
@@ -38,7 +39,7 @@ pub use self::{
     settings::{ENV_PREFIX, Settings},
     variables::{UnknownVariable, unknown_variables},
 };
-pub(crate) use self::{complete::LEASE, origin::Origin};
+pub(crate) use self::{complete::LEASE, origin::Origin, retention::RetentionLimits};
 pub use crate::repository::{Repository, RepositorySettings};
 
 /// The file that is read from the current directory if none is named.
@@ -140,6 +141,14 @@ impl Config {
     /// Whether this node opens its port for other nodes.
     pub(crate) const fn accepts_nodes(&self) -> bool {
         self.members.len() > 1 || self.can_grow
+    }
+
+    pub(crate) const fn retention(&self) -> RetentionLimits {
+        RetentionLimits {
+            jobs: Some(self.retain_jobs),
+            age: self.retain_for,
+            bytes: self.retain_bytes,
+        }
     }
 
     /// Returns this node's entry in `members`.

@@ -153,6 +153,16 @@ pub(super) async fn standing<S: Store>(
     })))
 }
 
+pub(super) async fn meet<S: Store>(
+    State(app): AppState<S>,
+    headers: HeaderMap,
+    body: Body,
+) -> PeerResponse<()> {
+    let other = admit(&app, &headers, body, BODY_BYTES_MAX).await?;
+    app.store.meet(&other);
+    Ok(Json(Versioned::new(())))
+}
+
 async fn admit<S: Store, T: DeserializeOwned>(
     app: &App<S>,
     headers: &HeaderMap,

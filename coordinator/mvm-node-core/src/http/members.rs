@@ -34,13 +34,47 @@ pub(super) async fn change<S: Store>(
     body: Body,
 ) -> Result<(StatusCode, Sorted<ChangeProgress>), Problem> {
     let change = parse(&body::json(&headers, body).await?).map_err(Problem::bad_request)?;
-    let (status, pending) = match app.store.change_members(change).await {
+    let (status, pending) = match change_with_files(&app, change).await {
         ChangeOutcome::Done => (StatusCode::OK, None),
         ChangeOutcome::Pending(reason) => (StatusCode::ACCEPTED, Some(reason)),
         ChangeOutcome::Refused(reason) => return Err(Problem::change_refused(reason)),
         ChangeOutcome::Unavailable(reason) => return Err(Problem::not_applied(reason)),
     };
     Ok((status, Sorted(ChangeProgress { pending })))
+}
+
+/// Makes a change. A live node that is to leave hands its files over first.
+async fn change_with_files<S: Store>(app: &App<S>, change: MemberChange) -> ChangeOutcome {
+    match change {
+        MemberChange::Remove(node) => match hand_over(app, node).await {
+            Some(obstacle) => obstacle,
+            None => app.store.change_members(change).await,
+        },
+        // The refusal asks to stop the old host, which must then be safe.
+        MemberChange::Replace(node, _) => match app.store.change_members(change).await {
+            refusal @ ChangeOutcome::Refused(_) => hand_over(app, node).await.unwrap_or(refusal),
+            outcome => outcome,
+        },
+        _ => app.store.change_members(change).await,
+    }
+}
+
+/// Returns the reason why a node's files do not let it leave yet.
+async fn hand_over<S: Store>(app: &App<S>, node: u64) -> Option<ChangeOutcome> {
+    let members = app.store.status().await.members;
+    let voters = members.iter().filter(|it| it.voter).map(|it| it.id);
+    let (leaving, heirs): (Vec<_>, Vec<_>) = voters.partition(|id| *id == node);
+    if leaving.is_empty() || heirs.is_empty() {
+        return None;
+    }
+    Some(match app.host.artifacts.hand_over(node, heirs).await {
+        Ok(true) => return None,
+        Ok(false) => ChangeOutcome::Pending(format!("node {node} is handing over its artifacts")),
+        Err(why) => ChangeOutcome::Refused(format!(
+            "node {node} could not hand over its artifacts and long output: {why}; fix that, or \
+             give them up: stop the node, or empty its artifacts/ and outputs/"
+        )),
+    })
 }
 
 fn parse(request: &ChangeMembers) -> Result<MemberChange, &'static str> {
@@ -101,6 +135,9 @@ pub(super) async fn own_report<S: Store>(app: &Arc<App<S>>) -> MemberReport {
     );
     report.workers = work::workers(state()).await.0.workers;
     report.problems = app.host.forges.health.problems();
+    let tokens = app.guard.tokens.as_ref().map(|it| it.digest());
+    report.settings = [("tokens".into(), tokens.unwrap_or_else(|| "none".into()))].into();
+    app.store.complete_report(&mut report);
     if app.store.metrics().config.reload_failed.get() != 0 {
         report.problems.push(format!(
             "node {} could not reload its configuration, tokens or certificates; see its log",

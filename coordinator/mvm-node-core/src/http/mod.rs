@@ -128,6 +128,8 @@ pub struct App<S> {
     secret: blake3::Hash,
     streams: Streams,
     roster: Roster,
+    /// The longest lease that was held at this node's first claim for a worker, and that time.
+    held_at_start: tokio::sync::OnceCell<(Duration, std::time::Instant)>,
     invitations: Invitations,
     guard: Guard,
     host: Host,
@@ -161,6 +163,7 @@ impl<S: Store> App<S> {
             secret: blake3::hash(secret.as_bytes()),
             streams: Streams::default(),
             roster: Roster::default(),
+            held_at_start: tokio::sync::OnceCell::new(),
             invitations: Invitations::default(),
             guard,
             host,
@@ -198,6 +201,7 @@ impl<S: Store> App<S> {
             .route(protocol::BACK_UP, post(internal::back_up::<S>))
             .route(protocol::ARTIFACTS, post(internal::artifacts::<S>))
             .route(protocol::REPORT, post(internal::report::<S>))
+            .route(protocol::MEET, post(internal::meet::<S>))
             .route(protocol::STANDING, post(internal::standing::<S>))
             .layer(middleware::from_fn_with_state(
                 Arc::clone(&self),

@@ -12,6 +12,8 @@ pub(super) enum Heard {
     Silent(String),
     /// It answered, and no linearizable read could be made through it.
     Says(Phase),
+    /// It is new, and waits to restore a backup.
+    Restores,
     /// It is a member, and hears this leader.
     Follows(u64),
     /// It has lost its store or set it aside, so there has been a cluster.
@@ -46,9 +48,7 @@ pub(super) fn decide(node: u64, had_data: bool, others: &[(u64, Heard)]) -> Step
     if !had_data && node == FOUNDER && all(|heard| *heard == Heard::Says(Phase::New)) {
         return Step::Found;
     }
-    let is_founded_now = others
-        .iter()
-        .any(|(peer, heard)| *peer == FOUNDER && is_founding(heard));
+    let is_founded_now = others.iter().any(|(_, heard)| is_founding(heard));
     if !had_data && is_founded_now && all(|heard| is_founding(heard) || has_nothing(heard)) {
         return Step::Join;
     }
@@ -66,7 +66,22 @@ pub(super) fn decide(node: u64, had_data: bool, others: &[(u64, Heard)]) -> Step
     Step::Wait(reasons.join("; "))
 }
 
-/// Only node 1 is ever in these phases.
+/// Decides for a node that restores a backup. It may found a cluster whatever its number, and if it
+/// `skips_silent`, also without the nodes that do not answer.
+pub(super) fn decide_restore(node: u64, skips_silent: bool, others: &[(u64, Heard)]) -> Step {
+    let mut awaited = others.iter().filter(|it| it.1 != Heard::Says(Phase::New));
+    let are_silent = awaited.clone().all(|it| matches!(it.1, Heard::Silent(_)));
+    if awaited.next().is_none() || are_silent && skips_silent {
+        return Step::Found;
+    }
+    match decide(node, false, others) {
+        Step::Wait(reason) if are_silent => Step::Wait(format!(
+            "{reason}; a restore with --replace continues without hosts that are gone"
+        )),
+        step => step,
+    }
+}
+
 fn is_founding(heard: &Heard) -> bool {
     matches!(heard, Heard::Says(Phase::Founding | Phase::Restoring))
 }
@@ -91,6 +106,7 @@ fn reason(node: u64, peer: u64, heard: &Heard) -> String {
         ),
         Heard::Follows(leader) => format!("follows node {leader}"),
         Heard::HadData => "has the remains of a cluster's data directory".into(),
+        Heard::Restores => "has begun a restore; to cancel it, empty its data directory".into(),
         Heard::Commits => "has a majority".into(),
         Heard::IsNode(number) => {
             format!(
@@ -113,6 +129,7 @@ mod tests {
             "joining" => Heard::Says(Phase::Joining),
             "member" => Heard::Says(Phase::Member),
             "follows-1" => Heard::Follows(1),
+            "restores" => Heard::Restores,
             "aside" => Heard::HadData,
             "commits" => Heard::Commits,
             "is-1" => Heard::IsNode(1),
@@ -167,6 +184,23 @@ mod tests {
         check(2, "new joining", "wait");
         check(2, "new", "wait");
         check(2, "founding", "join");
+    }
+
+    #[test]
+    fn any_node_restores_and_node_1_follows_it() {
+        check(1, "restores new", "wait");
+        check(1, "restoring new", "join");
+        for (other, skips_silent, founds) in [
+            ("new", false, true),
+            ("silent", false, false),
+            ("silent", true, true),
+            ("member", true, false),
+            ("commits", true, false),
+            ("restores", true, false),
+        ] {
+            let step = decide_restore(2, skips_silent, &[(1, heard("new")), (3, heard(other))]);
+            assert_eq!(step == Step::Found, founds, "{other}");
+        }
     }
 
     /// As where a configuration was copied with its `node_id`.

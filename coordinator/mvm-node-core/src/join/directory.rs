@@ -12,11 +12,12 @@ use std::{
 
 use mvm_store_core::{Record, SetAside};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     id,
     protocol::{Phase, Standing},
+    succession::{self, Succession},
 };
 
 /// In the data directory.
@@ -27,6 +28,8 @@ const VERSION: u32 = 1;
 /// The version of a file with a record. Older releases refuse it before they touch the store, which
 /// they would take to be damaged.
 const VERSION_WITH_RECORD: u32 = 2;
+/// The same for a record that release e267d37b does not understand.
+const VERSION_WITH_SECOND_RECORD: u32 = 3;
 
 /// Locked while a node uses the directory.
 pub(crate) const LOCK_FILE: &str = "node.lock";
@@ -54,10 +57,10 @@ struct Kept {
 
 impl Kept {
     const fn new(standing: Standing, record: Option<Record>) -> Self {
-        let version = if record.is_some() {
-            VERSION_WITH_RECORD
-        } else {
-            VERSION
+        let version = match &record {
+            Some(record) if record.version > 1 => VERSION_WITH_SECOND_RECORD,
+            Some(_) => VERSION_WITH_RECORD,
+            None => VERSION,
         };
         Self {
             version,
@@ -92,13 +95,18 @@ impl RecordFile {
             && kept.standing.cluster.as_deref() == cluster
             && record.revision > kept.record.as_ref().map_or(0, |saved| saved.revision)
         {
-            *kept = self.write(Kept::new(kept.standing.clone(), Some(record.clone())))?;
+            *kept = self.write(FILE, Kept::new(kept.standing.clone(), Some(record.clone())))?;
         }
         Ok(())
     }
 
-    fn write(&self, kept: Kept) -> Result<Kept, DirectoryError> {
-        let path = self.directory.join(FILE);
+    pub(crate) fn save_succession(&self, succession: &Succession) -> Result<(), DirectoryError> {
+        let _writing = self.kept.lock();
+        self.write(succession::FILE, succession).map(drop)
+    }
+
+    fn write<T: Serialize>(&self, name: &str, kept: T) -> Result<T, DirectoryError> {
+        let path = self.directory.join(name);
         let fresh = path.with_extension("json~");
         let write = || -> io::Result<()> {
             let mut file = File::create(&fresh)?;
@@ -272,6 +280,16 @@ impl Directory {
         self.file.clone()
     }
 
+    /// Reads the saved succession. One that has outlived the node's data is removed.
+    pub(crate) fn succession(&self) -> Result<Option<Succession>, DirectoryError> {
+        let path = self.path.join(succession::FILE);
+        if self.standing.phase == Phase::New && self.standing.cluster.is_none() && path.exists() {
+            let removed = fs::remove_file(&path).map(|()| None);
+            return removed.map_err(|source| DirectoryError::Io { path, source });
+        }
+        read_json(&path)
+    }
+
     /// The stores that this node no longer uses.
     pub(crate) fn set_aside(&self) -> SetAside {
         SetAside::of(&self.path.join(STORE))
@@ -335,7 +353,7 @@ impl Directory {
             .record
             .clone()
             .filter(|_| kept.standing.cluster == standing.cluster);
-        *kept = self.file.write(Kept::new(standing.clone(), record))?;
+        *kept = self.file.write(FILE, Kept::new(standing.clone(), record))?;
         drop(kept);
         self.standing = standing;
         self.has_lost_store = false;
@@ -344,6 +362,15 @@ impl Directory {
 }
 
 fn kept(path: &Path) -> Result<Option<Kept>, DirectoryError> {
+    match read_json::<Kept>(path)? {
+        Some(kept) if !(VERSION..=VERSION_WITH_SECOND_RECORD).contains(&kept.version) => {
+            Err(unreadable(path, format!("it has version {}", kept.version)))
+        }
+        kept => Ok(kept),
+    }
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DirectoryError> {
     let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -354,16 +381,13 @@ fn kept(path: &Path) -> Result<Option<Kept>, DirectoryError> {
             });
         }
     };
-    let unreadable = |detail| DirectoryError::Unreadable {
-        path: path.to_owned(),
-        detail,
-    };
-    let kept: Kept =
-        serde_json::from_slice(&text).map_err(|error| unreadable(error.to_string()))?;
-    if ![VERSION, VERSION_WITH_RECORD].contains(&kept.version) {
-        return Err(unreadable(format!("it has version {}", kept.version)));
-    }
-    Ok(Some(kept))
+    let parsed = serde_json::from_slice(&text).map(Some);
+    parsed.map_err(|error| unreadable(path, error.to_string()))
+}
+
+fn unreadable(path: &Path, detail: String) -> DirectoryError {
+    let path = path.to_owned();
+    DirectoryError::Unreadable { path, detail }
 }
 
 fn has_entries(path: &Path) -> Result<bool, DirectoryError> {
@@ -445,7 +469,7 @@ mod tests {
         assert!(matches!(
             directory_error(&[(
                 FILE,
-                r#"{"version":3,"node":1,"phase":"member","cluster":null}"#
+                r#"{"version":4,"node":1,"phase":"member","cluster":null}"#
             )]),
             DirectoryError::Unreadable { .. }
         ));

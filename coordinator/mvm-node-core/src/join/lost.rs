@@ -45,10 +45,7 @@ pub(crate) async fn report_lost_majority(store: &Arc<ClusterStore>, restores: bo
 
 /// All members in the order of their numbers, this node included, with their answers.
 async fn ask_all(store: &Arc<ClusterStore>) -> Vec<(u64, Option<Introduction>)> {
-    let own = Introduction {
-        standing: store.standing(),
-        condition: store.condition(),
-    };
+    let own = store.introduction();
     let mut all = vec![(own.standing.node, Some(own))];
     for (peer, answer) in introductions(store).await {
         all.push((peer, answer.ok().filter(|it| it.standing.node == peer)));
@@ -99,7 +96,7 @@ fn diagnose(members: &[(u64, Option<Introduction>)]) -> Option<String> {
     if !is_lost(members.len(), &answers) {
         return None;
     }
-    // Of equals an intact one, and then the first, since a restore runs on node 1.
+    // Of equals an intact one, and then the first.
     let newest = answers.values().rev().max_by_key(|member| {
         (
             member.condition.reach,

@@ -33,7 +33,7 @@ use futures_util::future::join_all;
 use mvm_store_core::{Incarnation, Record, removal_notice};
 use tokio::{task::JoinSet, time::Instant};
 
-use self::decision::{FOUNDER, Heard, Step, decide};
+use self::decision::{FOUNDER, Heard, Step, decide, decide_restore};
 pub use self::directory::DirectoryError;
 pub(crate) use self::{
     directory::{Directory, LOCK_FILE, RecordFile, STORE},
@@ -57,6 +57,9 @@ const REMOVED_PAUSE: Duration = Duration::from_secs(1);
 const UNLISTED_CLUSTER: &str = "a cluster contacts this node, and `members` names none of its \
     running nodes; add them to `members`, and restart this node";
 
+/// A restore that replaces its cluster waits so long for the other nodes to start.
+const RESTORE_PATIENCE: Duration = Duration::from_secs(5);
+
 /// A node of the earlier release answers at once.
 const EARLIER_TIMEOUT: Duration = Duration::from_millis(700);
 
@@ -66,14 +69,16 @@ pub(crate) const LOG_PERIOD: Duration = Duration::from_secs(30);
 /// Waits until a node without data may take part, and says in which phase and which cluster it then is.
 ///
 /// That may be never. Nothing is lost by dropping the future. The error is a node of another cluster than the one whose data this
-/// node had, if it `had_data`.
+/// node had, if it `had_data`. A restore that `replaces` its cluster leaves silent nodes behind.
 pub(crate) async fn admission(
     config: &Config,
     store: &Arc<ClusterStore>,
     had_data: bool,
+    replaces: bool,
 ) -> Result<Standing, u64> {
     let own = store.standing();
     let mut logged: Option<Instant> = None;
+    let since = Instant::now();
     // A cluster that has grown from this node shows itself by heartbeats or requests for votes.
     let contact_interval = config.election_max + config.heartbeat;
     let is_alone = store.others().is_empty();
@@ -83,8 +88,9 @@ pub(crate) async fn admission(
     loop {
         let began = Instant::now();
         let heard = ask_all(store).await;
-        let named = heard
-            .iter()
+        let committing = heard.iter().filter(|it| it.1 == Heard::Commits);
+        let named = committing
+            .chain(&heard)
             .find_map(|(peer, _, standing)| Some((*peer, cluster_of(standing.as_ref()?)?)));
         let others: Vec<_> = heard
             .into_iter()
@@ -93,7 +99,13 @@ pub(crate) async fn admission(
         let is_contacted = store
             .contact_age()
             .is_some_and(|age| is_alone || age < contact_interval);
-        let step = match decide(own.node, had_data, &others) {
+        let step = if store.restores.get() {
+            let skips_silent = replaces && since.elapsed() >= RESTORE_PATIENCE;
+            decide_restore(own.node, skips_silent, &others)
+        } else {
+            decide(own.node, had_data, &others)
+        };
+        let step = match step {
             Step::Found if is_contacted => Step::Wait(UNLISTED_CLUSTER.into()),
             // The cluster of that record is gone, and a new one has the configured members.
             Step::Found if store.members.committed.get().record.revision > 0 => {
@@ -129,7 +141,7 @@ pub(crate) async fn admission(
                 store.wait_for(reason);
                 let pause = if store.is_removed() {
                     REMOVED_PAUSE
-                } else if own.node == FOUNDER {
+                } else if own.node == FOUNDER || store.restores.get() {
                     // New nodes all wait for this one.
                     ROUND_PAUSE
                 } else {
@@ -222,6 +234,11 @@ pub(crate) async fn stranger(store: &Arc<ClusterStore>) -> Option<u64> {
     strangers.first().copied().filter(|_| are_too_many)
 }
 
+/// Whether every other node answers now.
+pub(crate) async fn all_answer(store: &Arc<ClusterStore>) -> bool {
+    introductions(store).await.iter().all(|it| it.1.is_ok())
+}
+
 /// The other nodes that answer now and take part in this node's cluster.
 pub(crate) async fn own_cluster(store: &Arc<ClusterStore>) -> Vec<u64> {
     let own = store.standing().cluster;
@@ -265,13 +282,14 @@ async fn ask_all(store: &Arc<ClusterStore>) -> Vec<(u64, Heard, Option<Standing>
             Ok(introduction) => introduction,
             Err(detail) => return (peer, Heard::Silent(detail), None),
         };
-        let (Condition { data, leader, .. }, standing) =
-            (introduction.condition(), introduction.standing);
+        let (condition, standing) = (introduction.condition(), introduction.standing);
+        let Condition { data, leader, .. } = condition;
         let heard = match standing.phase {
             _ if standing.node != peer => Heard::IsNode(standing.node),
             _ if matches!(data, Data::StoreMissing | Data::Checking | Data::SetAside) => {
                 Heard::HadData
             }
+            Phase::New if condition.restores => Heard::Restores,
             Phase::Member if is_new && store.role_of(peer).await == Role::Commits => Heard::Commits,
             Phase::Member if let Some(leader) = leader.filter(|leader| *leader != peer) => {
                 Heard::Follows(leader)

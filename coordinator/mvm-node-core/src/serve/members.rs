@@ -20,12 +20,14 @@ pub(super) async fn follow(
         }
         pending::<()>()
     });
-    let saving = store.members.committed.follow(|_| async {
+    let keep_saved = || async {
         while !save(&store, &file).await {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         pending::<()>().await;
-    });
+    };
+    let saving = store.members.committed.follow(|_| keep_saved());
+    let succeeding = store.succession.follow(|_| keep_saved());
     // A node that has lost its record refuses the members that were added, before it sees any of
     // their messages. It still must not found a second cluster.
     let noticing = async {
@@ -34,14 +36,22 @@ pub(super) async fn follow(
             store.note_contact();
         }
     };
-    tokio::join!(store.follow_members(), accepting, saving, noticing);
+    tokio::join!(
+        store.follow_members(),
+        accepting,
+        saving,
+        succeeding,
+        noticing
+    );
 }
 
-/// Saves the committed record, and returns whether that succeeded.
+/// Saves the committed record and the succession, and returns whether that succeeded.
 async fn save(store: &ClusterStore, file: &RecordFile) -> bool {
     let (committed, file) = (store.members.committed.get(), file.clone());
+    let succession = store.succession.get();
     let saving = tokio::task::spawn_blocking(move || {
         let saved = file.save(committed.cluster.as_deref(), &committed.record);
+        let saved = saved.and(succession.map_or(Ok(()), |it| file.save_succession(&it)));
         saved.inspect_err(|error| tracing::warn!(%error, "could not save the list of members"))
     });
     matches!(saving.await, Ok(Ok(())))

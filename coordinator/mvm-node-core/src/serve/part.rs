@@ -27,6 +27,7 @@ use crate::{
     protocol::{Condition, Data},
     restore::{RestoreError, Source},
     store::{BACKUPS, ClusterStore, Store as _},
+    succession::Succession,
     tls::ClientTls,
 };
 
@@ -60,6 +61,35 @@ impl From<OpenError> for ReplicaExit {
 
 /// Participates until dropped. An error needs an operator.
 pub(super) async fn take_part(
+    config: &Config,
+    store: &Arc<ClusterStore>,
+    directory: &mut Directory,
+    backup: Option<Source>,
+    tls: Option<Arc<ClientTls>>,
+) -> Result<Infallible, ServeError> {
+    let superseded = store.succession.follow(|_| async {
+        match store.replacement_notice() {
+            Some(notice) => notice,
+            None => std::future::pending().await,
+        }
+    });
+    let notice = tokio::select! {
+        biased;
+        notice = superseded => notice,
+        Err(error) = participate(config, store, directory, backup, tls) => {
+            store.replacement_notice().ok_or(error)?
+        }
+    };
+    // The process stays, so that its status and metrics explain this.
+    tracing::error!(node = config.node_id, "stopped serving: {notice}");
+    store.recover(notice);
+    store.withdraw();
+    store.shut_down().await;
+    store.answers(None);
+    std::future::pending().await
+}
+
+async fn participate(
     config: &Config,
     store: &Arc<ClusterStore>,
     directory: &mut Directory,
@@ -200,7 +230,7 @@ async fn run(
 /// Waits until this cluster's leader reports that this data directory was removed or replaced.
 async fn replaced(
     config: &Config,
-    store: &ClusterStore,
+    store: &Arc<ClusterStore>,
     replica: &Replica,
 ) -> Result<String, ServeError> {
     loop {
@@ -213,6 +243,8 @@ async fn replaced(
                         .into(),
                 );
             }
+            // One host of a drill must not stop this node during an election.
+            Ok(_) if join::stranger(store).await.is_none() => {}
             Ok(_) => return Err(other_cluster(config, leader)),
             Err(reason) => tracing::debug!(leader, reason, "the leader's cluster is not known"),
         }
@@ -385,7 +417,11 @@ async fn join_cluster(
     directory: &mut Directory,
     backup: Option<Source>,
 ) -> Result<(), ServeError> {
-    let admitted = join::admission(config, store, directory.had_data()).await;
+    let replaced = match &backup {
+        Some(backup) => backup.replaced(&store.peers).await,
+        None => None,
+    };
+    let admitted = join::admission(config, store, directory.had_data(), replaced.is_some()).await;
     let mut standing = admitted.map_err(|peer| other_cluster(config, peer))?;
     if backup.is_some() {
         if standing.phase != Phase::Founding {
@@ -396,14 +432,28 @@ async fn join_cluster(
     } else if standing.phase == Phase::Founding {
         directory.check_no_restore()?;
     }
+    let is_alone = replaced.is_some() && !join::all_answer(store).await;
     directory.note(standing)?;
     directory.end_restore();
     store.stands(directory.standing().clone());
+    store.restores.set(false);
+    if let (Some(backup), Some(replaced), Some(name)) =
+        (&backup, replaced, store.standing().cluster)
+    {
+        tracing::warn!("this cluster replaces the former one, whose nodes stop when they meet it");
+        let succession = Succession::new(name, backup.replaces, replaced, &config.secret_raft);
+        store.succession.set(Some(succession));
+    }
     if let Some(backup) = backup {
-        let members = join::founders(store).await;
+        let founders = match is_alone {
+            true => None,
+            false => Some(join::founders(store).await),
+        };
         let options = options(config, directory.standing());
-        blocking(config, move || {
-            mvm_store_core::restore(&options, backup.path(), &members)
+        let configured = store.members.configured();
+        blocking(config, move || match founders {
+            Some(members) => mvm_store_core::restore(&options, backup.path(), &members),
+            None => mvm_store_core::restore_alone(&options, backup.path(), configured),
         })
         .await?;
     }

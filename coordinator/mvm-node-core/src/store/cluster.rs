@@ -10,12 +10,15 @@
 //! ```
 
 mod members;
+mod moved;
 mod presence;
 mod proposals;
 mod reads;
+mod settings;
+mod strangers;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     path::PathBuf,
     sync::{
         Arc,
@@ -45,8 +48,9 @@ use crate::{
     config::Config,
     consensus::{Barrier, Glance, Proposal, RaftGlance, Reading, Unavailable},
     metrics::Metrics,
-    protocol::{self, Condition, Standing},
+    protocol::{self, Condition, Introduction, Standing},
     reload::Live,
+    succession::Succession,
     tls::ClientTls,
 };
 
@@ -85,6 +89,13 @@ pub(crate) struct ClusterStore {
     standing: Mutex<Standing>,
     /// The reason why this node does not participate, unless it has just started.
     absent: Mutex<Option<Unavailable>>,
+    /// Whether this node waits to restore a backup.
+    pub(crate) restores: Live<bool>,
+    /// The replacement in which this node's cluster is the successor or the predecessor.
+    pub(crate) succession: Live<Option<Succession>>,
+    /// The report of each node of another cluster, with the time of the last meeting.
+    strangers: Mutex<BTreeMap<String, Instant>>,
+    settings: settings::SharedSettings,
     /// Any damage to this node's data.
     damage: Mutex<Option<Condition>>,
     /// The reason why the cluster needs an operator, if it does.
@@ -128,6 +139,10 @@ impl ClusterStore {
             config: Live::new(Arc::new(config.clone())),
             standing: Mutex::new(standing),
             absent: Mutex::default(),
+            restores: Live::default(),
+            succession: Live::default(),
+            strangers: Mutex::default(),
+            settings: settings::SharedSettings::default(),
             damage: Mutex::default(),
             lost: Mutex::default(),
             local: watch::Sender::default(),
@@ -146,6 +161,7 @@ impl ClusterStore {
         Arc::new(PeerWire {
             peers: Arc::clone(&self.peers),
             configured: Arc::new(self.members.configured()),
+            moved: self.members.moved.clone(),
         })
     }
 
@@ -168,7 +184,8 @@ impl ClusterStore {
         ));
         *self.absent.lock() = None;
         self.local.send_replace(Some(Arc::clone(&local)));
-        let timekeeper = Timekeeper::new(self.config.clone(), applied, Arc::clone(&self.metrics));
+        let limits = self.settings.retention.clone();
+        let timekeeper = Timekeeper::new(config, limits, applied, Arc::clone(&self.metrics));
         let keeping = async {
             self.settle_schema(&local).await;
             tokio::join!(timekeeper.keep(&local), local.upgrade_schema());
@@ -295,7 +312,10 @@ impl ClusterStore {
         if self.shutting_down.load(Ordering::Relaxed) {
             return Err(Unavailable::ShuttingDown);
         }
-        if let Some(detail) = self.lost.lock().clone() {
+        if let Some(detail) = self
+            .replacement_notice()
+            .or_else(|| self.lost.lock().clone())
+        {
             return Err(Unavailable::Recovering { detail });
         }
         self.local()
@@ -490,6 +510,23 @@ impl Store for ClusterStore {
 
     fn standing(&self) -> Standing {
         self.standing.lock().clone()
+    }
+
+    fn longest_lease(&self) -> Option<Duration> {
+        self.settings.longest_lease(&self.members.others.get())
+    }
+
+    fn meet(&self, other: &Introduction) {
+        self.note_node(other, strangers::Contact::Call);
+    }
+
+    fn complete_report(&self, report: &mut mvm_api_core::MemberReport) {
+        report.cluster_name = self.standing().cluster;
+        report.settings.extend(self.shared_settings());
+        report.problems.extend(self.settings.problem.get());
+        report
+            .problems
+            .extend(self.strangers.lock().keys().cloned());
     }
 
     fn condition(&self) -> Option<Condition> {

@@ -49,7 +49,7 @@ use serde::{Deserialize, Serialize};
 use self::applied::above;
 pub use self::{
     backups::{Backup, BackupContents, BackupMade, BackupsUnread},
-    fallback::{propose_compatibly, read_compatibly},
+    fallback::propose_compatibly,
     memory::{MemoryStore, Outage},
 };
 pub(crate) use self::{
@@ -65,7 +65,7 @@ use mvm_queue_core::{Command, Query, sql::Part};
 use crate::{
     consensus::{Barrier, Glance, Proposal, Reading, Unavailable},
     metrics::Metrics,
-    protocol::{Condition, Standing},
+    protocol::{Condition, Introduction, Standing},
 };
 
 /// After this time, a request that was not handed over fails as not applied (HTTP 503).
@@ -199,6 +199,17 @@ pub trait Store: Send + Sync + 'static {
     fn condition(&self) -> Option<Condition> {
         None
     }
+
+    /// Returns the longest `lease_ms` that another member has reported.
+    fn longest_lease(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Takes note of a node that introduces itself.
+    fn meet(&self, _other: &Introduction) {}
+
+    /// Adds the store's settings and problems to this node's report.
+    fn complete_report(&self, _report: &mut mvm_api_core::MemberReport) {}
 
     /// Reads a part of an answer from this node's replica.
     fn read_part(&self, part: &Part) -> impl Future<Output = Reading> + Send {

@@ -26,7 +26,8 @@ use super::dial::Dialer;
 use crate::{
     config::Secret,
     metrics::{Forwarded, Metrics},
-    protocol::{self, DEADLINE_HEADER, REQUEST_ID_HEADER, SECRET_HEADER},
+    protocol::{self, DEADLINE_HEADER, REQUEST_ID_HEADER, SECRET_HEADER, Standing},
+    reload::Live,
     request,
     tls::ClientTls,
 };
@@ -34,6 +35,9 @@ use crate::{
 /// The time for each address. It is shorter than any deadline, so that an unreachable leader is
 /// noticed while there is time to find its successor.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long another node may take to say what it is.
+pub(super) const STANDING_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A TLS handshake takes more than one round trip.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -90,6 +94,12 @@ impl Peers {
         peers
     }
 
+    /// Returns separate connections with the same credentials.
+    pub(crate) fn without_addresses(&self) -> Self {
+        let (secret, tls) = (self.secret.clone(), self.tls.clone());
+        Self::new(HashMap::new(), secret, tls, Arc::clone(&self.metrics))
+    }
+
     /// Replaces the hosts and ports of all peers. An unchanged peer keeps its connections.
     pub(crate) fn set_addresses(&self, addresses: HashMap<u64, (String, u16)>) {
         let mut nodes = self.nodes.lock();
@@ -101,6 +111,15 @@ impl Peers {
             nodes
                 .entry(node)
                 .or_insert_with(|| Arc::new(Peer::new(host, port)));
+        }
+    }
+
+    /// Returns a node's standing, if that node answers at its address.
+    pub(crate) async fn standing_of(&self, node: u64) -> Option<Standing> {
+        let give_up_at = Instant::now() + STANDING_TIMEOUT;
+        match self.call(node, protocol::STANDING, &(), give_up_at).await {
+            Exchange::Answered(found) => Some(found).filter(|it: &Standing| it.node == node),
+            Exchange::NotSent { .. } | Exchange::Lost => None,
         }
     }
 
@@ -355,11 +374,16 @@ async fn within<T>(
 pub(super) struct PeerWire {
     pub(super) peers: Arc<Peers>,
     pub(super) configured: Arc<Addresses>,
+    pub(super) moved: Live<Addresses>,
 }
 
 impl Wire for PeerWire {
     fn configured(&self) -> Arc<Addresses> {
         Arc::clone(&self.configured)
+    }
+
+    fn has_moved(&self, node: u64) -> bool {
+        self.moved.get().contains_key(&node)
     }
 
     fn send(&self, node: u64, message: Bytes, within: Duration) -> Sending {

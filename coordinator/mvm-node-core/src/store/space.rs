@@ -113,9 +113,9 @@ impl Usage {
             .set(made.first().map_or(0, |it| it.created_at_ms.0 / 1_000));
     }
 
-    /// The free space for the next backup, or for a copy for another node.
+    /// The free space for the next backup, which is rewritten once, or for a copy for another node.
     const fn needed_bytes(self) -> u64 {
-        self.database_bytes + SHORT_BYTES
+        2 * self.database_bytes + SHORT_BYTES
     }
 
     /// Selects the fewest old backups whose removal reaches the highest attainable threshold of
@@ -161,7 +161,7 @@ mod tests {
             let now = began + Duration::from_secs(second);
             let usage = Usage {
                 free_bytes: free_mib << 20,
-                database_bytes: 100 << 20,
+                database_bytes: 50 << 20,
                 holds_backups: true,
             };
             assert_eq!(shortage.is_due(usage, now), is_due, "{second}");
@@ -192,7 +192,7 @@ mod tests {
             let made: Vec<_> = (0..count).map(backup).collect();
             let usage = Usage {
                 free_bytes: free_mib << 20,
-                database_bytes: 100 << 20,
+                database_bytes: 50 << 20,
                 holds_backups,
             };
             assert_eq!(

@@ -3,14 +3,13 @@
 //! What is counted and proposed is [`mvm_queue_core::Keeper`]'s. Here it is told what was applied, and asked what to propose.
 
 use std::{
-    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use mvm_queue_core::{
-    Answer, Change, Command, Expiry, FencingToken, JobId, Keeper, KeeperConfig, KeeperFact, Query,
-    RequestId, Retention, sql::Part,
+    Answer, Change, Command, Effect, Expiry, Keeper, KeeperConfig, KeeperFact, Query, RequestId,
+    Retention, sql::Part,
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -19,7 +18,7 @@ use super::{
 };
 use crate::{
     cancellation,
-    config::Config,
+    config::{Config, RetentionLimits},
     id::{self, IdMaker},
     metrics::Metrics,
     reload::Live,
@@ -37,8 +36,9 @@ const LOOK: Duration = Duration::from_millis(250);
 /// The timekeeper of a node; it does something while the node leads.
 pub(super) struct Timekeeper {
     keeper: Keeper,
-    config: Live<Arc<Config>>,
+    limits: Live<RetentionLimits>,
     node: u64,
+    lease: Duration,
     ids: Arc<IdMaker>,
     ticks: Arc<Ticks>,
     byte_retention: Arc<ByteRetention>,
@@ -46,8 +46,7 @@ pub(super) struct Timekeeper {
     led: Option<u64>,
     applied: mpsc::UnboundedReceiver<Vec<Applied>>,
     began: Instant,
-    /// The end of the extra time of each cancelled attempt that has outlasted [`CANCEL_GRACE`].
-    stopping: BTreeMap<(JobId, FencingToken), Duration>,
+    notices: cancellation::Notices,
     proposals: JoinSet<()>,
     metrics: Arc<Metrics>,
 }
@@ -55,23 +54,25 @@ pub(super) struct Timekeeper {
 impl Timekeeper {
     /// The timekeeper of a node so configured.
     pub(super) fn new(
-        config: Live<Arc<Config>>,
+        config: &Config,
+        limits: Live<RetentionLimits>,
         applied: mpsc::UnboundedReceiver<Vec<Applied>>,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let node = config.get().node_id;
+        let node = config.node_id;
         let keeper = KeeperConfig {
             node,
-            lease: config.get().lease,
+            lease: config.lease,
             timeout_grace: TIMEOUT_GRACE,
             cancel_grace: CANCEL_GRACE,
             // A batch without an answer is given up after this.
             repeat: GIVE_UP_AFTER,
-            retention: Some(retention(&config.get())),
+            retention: Some(retention(limits.get())),
         };
         Self {
             keeper: Keeper::new(keeper),
-            config,
+            limits,
+            lease: config.lease,
             node,
             ids: Arc::new(IdMaker::new(u16::try_from(node).unwrap_or(u16::MAX))),
             ticks: Arc::new(Ticks::new()),
@@ -79,7 +80,7 @@ impl Timekeeper {
             led: None,
             applied,
             began: Instant::now(),
-            stopping: BTreeMap::new(),
+            notices: cancellation::Notices::default(),
             proposals: JoinSet::new(),
             metrics,
         }
@@ -91,7 +92,7 @@ impl Timekeeper {
             self.follow_the_lead(local).await;
             while self.proposals.try_join_next().is_some() {}
             self.keeper
-                .set_retention(Some(retention(&self.config.get())));
+                .set_retention(Some(retention(self.limits.get())));
             let (now, wall) = (self.now(), id::now());
             let ids = &self.ids;
             let changes = self
@@ -135,24 +136,21 @@ impl Timekeeper {
         else {
             return false;
         };
-        let (attempt, now) = ((job.clone(), *token), self.now());
-        if let Some(end) = self.stopping.get(&attempt) {
-            return now < *end;
-        }
         let extra_time = match local.query(&Query::Job { job: job.clone() }).await {
             Ok(Answer::Job { job: Some(job) }) => cancellation::extra_time(&job.spec),
             Ok(_) => return false,
             Err(_) => return true,
         };
-        self.stopping.retain(|_, end| now < *end + CANCEL_GRACE);
-        self.stopping.insert(attempt, now + extra_time);
-        !extra_time.is_zero()
+        let now = self.now();
+        let renewal_at = now.saturating_sub(CANCEL_GRACE) + self.lease / 3;
+        let heard_at = self.notices.time(job, *token, renewal_at);
+        !extra_time.is_zero() && now < heard_at + CANCEL_GRACE + extra_time
     }
 
     fn propose(&mut self, local: &Arc<LocalRaft>, mut command: Command) {
         let (local, retention) = (Arc::clone(local), Arc::clone(&self.byte_retention));
         let (ticks, ids) = (Arc::clone(&self.ticks), Arc::clone(&self.ids));
-        let retain_bytes = self.config.get().retain_bytes;
+        let retain_bytes = self.limits.get().bytes;
         self.proposals.spawn(async move {
             if let Change::Prune { before_ms, .. } = &mut command.change
                 && let Some(bytes) = retain_bytes
@@ -211,7 +209,23 @@ impl Timekeeper {
                     if let Change::SetSchedule { spec, .. } = &mut command.change {
                         spec.payload.take();
                     }
+                    if let Change::Renew { job, token } = &command.change
+                        && let Ok(Effect::Renewed { cancel: true, .. }) = outcome
+                    {
+                        self.notices.heard(job, *token, now);
+                    }
                     self.keeper.applied(&command, &outcome, now);
+                    if let Ok(Effect::Pruned { count: count @ 1.. }) = &outcome {
+                        let [retain_jobs, retain_days, retain_bytes] =
+                            self.limits.get().settings().map(|(_, limit)| limit);
+                        tracing::info!(
+                            count,
+                            retain_jobs,
+                            retain_days,
+                            retain_bytes,
+                            "pruned finished jobs beyond these limits, or unused data of workflows"
+                        );
+                    }
                     noted::note(&self.metrics, self.node, &command, &outcome);
                 }
                 Applied::Unknown => self.keeper.doubt(),
@@ -225,10 +239,10 @@ impl Timekeeper {
     }
 }
 
-const fn retention(config: &Config) -> Retention {
+fn retention(limits: RetentionLimits) -> Retention {
     Retention {
-        keep: config.retain_jobs,
-        age: config.retain_for,
+        keep: limits.jobs.unwrap_or(i64::MAX.unsigned_abs()),
+        age: limits.age,
         every: PRUNE_EVERY,
     }
 }

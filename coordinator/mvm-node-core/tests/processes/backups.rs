@@ -86,9 +86,6 @@ fn a_new_cluster_goes_on_where_the_backup_ends() {
         assert!(said.contains("could not restore from"), "{said}");
         assert!(!second.data_dir(1).exists(), "{bad}");
     }
-    second.start_restored(2, &path("backup"));
-    let said = second.wait_refused(2);
-    assert!(said.contains("a backup is restored on node 1"), "{said}");
 
     step("three nodes start from it: all have the same jobs");
     start_restored(&mut second, &path("backup"));
@@ -157,8 +154,8 @@ fn a_backup_that_fails(cluster: &Cluster) {
 }
 
 fn start_restored(cluster: &mut Cluster, backup: &Path) {
-    cluster.start_restored(1, backup);
-    cluster.start(2);
+    cluster.start_restored(2, backup);
+    cluster.start(1);
     cluster.start(3);
     (1..=3).for_each(|id| cluster.wait_ready(id));
 }

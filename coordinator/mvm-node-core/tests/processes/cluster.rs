@@ -27,7 +27,9 @@ use crate::{
 const CHILD: &str = "MVM_NODE_TEST_CHILD";
 
 /// Tells a child to restore this file.
-const RESTORE: &str = "MVM_NODE_TEST_RESTORE";
+pub(crate) const RESTORE: &str = "MVM_NODE_TEST_RESTORE";
+/// Stands for `--replace`.
+pub(crate) const REPLACE: &str = "MVM_NODE_TEST_REPLACE";
 
 /// No wait in these tests is expected to take a third of this.
 const HANG: Duration = Duration::from_secs(40);
@@ -61,6 +63,8 @@ pub(crate) fn run_node_if_child() {
         };
         let backup = std::env::var_os(RESTORE);
         let backup = backup.as_deref().map(Path::new);
+        let replaces = std::env::var_os(REPLACE).is_some();
+        let backup = backup.map(|from| mvm_node_core::restore::Restore { from, replaces });
         mvm_node_core::serve(config, backup, reload, stopped).await
     });
     if let Err(error) = outcome {
@@ -184,6 +188,13 @@ impl Cluster {
             .spawn()
             .unwrap();
         self.nodes[id - 1].process = Some(child);
+    }
+
+    /// Gives all nodes, which are stopped, new ports.
+    pub(crate) fn relocate(&mut self) {
+        let mut other = Self::new(self.nodes.len());
+        std::mem::swap(&mut self.nodes, &mut other.nodes);
+        std::fs::write(self.directory().join("members"), other.members()).unwrap();
     }
 
     /// Takes a killed node's disk away.

@@ -36,7 +36,7 @@ fn the_founder_of_a_grown_cluster_follows_the_record_and_founds_no_second_one() 
     wait("node.json has the record", || {
         let text = fs::read_to_string(cluster.data_dir(1).join("node.json")).unwrap();
         let note: Value = serde_json::from_str(&text).unwrap();
-        let is_saved = note["version"] == 2 && note["record"]["listings"]["3"]["stage"] == "member";
+        let is_saved = note["version"] == 3 && note["record"]["listings"]["3"]["stage"] == "member";
         is_saved.then_some(()).ok_or(text)
     });
     cluster.kill(1);
@@ -65,6 +65,25 @@ fn the_founder_of_a_grown_cluster_follows_the_record_and_founds_no_second_one() 
     add(&cluster, 3, 1);
     cluster.wait_ready(1);
     jobs.submit(&cluster, 1);
+    jobs.check(&cluster);
+
+    step("all nodes, each added by now, move to new addresses, and the record follows");
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.relocate();
+    (1..=3).for_each(|node| cluster.start(node));
+    (1..=3).for_each(|node| cluster.wait_ready(node));
+    for node in 1..=3 {
+        let address = format!(
+            "{}:{}:9001",
+            cluster.address(node),
+            cluster.raft(node).port()
+        );
+        change(
+            &cluster,
+            1,
+            &json!({"action": "replace", "node": node, "address": address}),
+        );
+    }
     jobs.check(&cluster);
 }
 

@@ -26,6 +26,7 @@ mod replaced;
 mod rolling;
 mod room;
 mod secured;
+mod succession;
 #[path = "../support/mod.rs"]
 mod support;
 mod three_nodes;

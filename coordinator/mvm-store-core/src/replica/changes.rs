@@ -123,8 +123,9 @@ impl Replica {
         let mut record = record.map_err(Refused)?;
         self.pin_address(members, &mut record, node, &address, listing.stage)?;
         // A leader may have moved with its data directory, and may be the only member.
-        let has_moved =
-            node == self.node() && self.links().wire.configured().get(&node) == Some(&address);
+        let wire = &self.links().wire;
+        let has_moved = (node == self.node() || wire.has_moved(node))
+            && wire.configured().get(&node) == Some(&address);
         // Nodes do not use the HTTP port, so it can change while the member runs.
         let is_elsewhere =
             listing.address.host != address.host || listing.address.raft_port != address.raft_port;
@@ -182,7 +183,7 @@ impl Replica {
             return Ok(());
         }
         Err(Pending(match version {
-            Some(Ok(0)) => runs_older_release(node),
+            Some(Ok(version)) if version < self.record().version => runs_older_release(node),
             Some(Err(cause)) => format!(
                 "node {node} does not answer at {address} yet ({cause}); \
                  start it with an empty data directory"

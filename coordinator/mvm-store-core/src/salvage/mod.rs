@@ -13,7 +13,7 @@ use std::{
 use rusqlite::{Connection, OpenFlags};
 
 use crate::{
-    database::{self, Check, Position, check},
+    database::{self, Check, Position, check, create_private},
     hiqlite::ImportError,
     log::{LOG_FOLDER, read_intact},
     raft_types::Entry,
@@ -88,6 +88,7 @@ pub fn salvage(store: &Path, to: &Path) -> Result<Salvaged, ImportError> {
             return Ok(partial(Loss::Rows { damage, incomplete }));
         }
         remove_database(to)?;
+        create_private(to)?;
     }
     Ok(match apply_log(store, to)? {
         last if last < had => partial(Loss::Entries(last.map(Reach::from))),
@@ -108,6 +109,7 @@ fn damage(store: &Path, connection: &Connection) -> Result<Option<String>, rusql
 /// Copies the database with its write-ahead log, if there is one.
 fn copy_database(store: &Path, to: &Path) -> io::Result<()> {
     remove_database(to)?;
+    create_private(to)?;
     // A folder that cannot be listed would count as one without a database or a log.
     for folder in [store, &store.join(LOG_FOLDER)] {
         unless_missing(fs::read_dir(folder).map(drop))?;
@@ -118,7 +120,7 @@ fn copy_database(store: &Path, to: &Path) -> io::Result<()> {
     ["", "-wal"].into_iter().try_for_each(|ending| {
         // Without its mode: the directory may be read-only.
         let copied = File::open(beside(&from, ending))
-            .and_then(|mut file| io::copy(&mut file, &mut File::create(beside(to, ending))?));
+            .and_then(|mut file| io::copy(&mut file, &mut create_private(&beside(to, ending))?));
         unless_missing(copied.map(drop))
     })
 }
@@ -127,6 +129,7 @@ fn copy_database(store: &Path, to: &Path) -> io::Result<()> {
 fn keep_readable_rows(path: &Path) -> Result<Vec<String>, ImportError> {
     let fresh = beside(path, "~");
     remove_database(&fresh)?;
+    create_private(&fresh)?;
     let copied = rows::copy_readable(&Connection::open(path)?, &Connection::open(&fresh)?);
     remove_database(path)?;
     fs::rename(fresh, path)?;

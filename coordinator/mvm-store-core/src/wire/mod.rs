@@ -53,4 +53,9 @@ pub trait Wire: fmt::Debug + Send + Sync + 'static {
     fn configured(&self) -> Arc<Addresses> {
         Arc::default()
     }
+
+    /// Whether messages go to a node's configured address, because it has left the recorded one.
+    fn has_moved(&self, _node: u64) -> bool {
+        false
+    }
 }

@@ -294,6 +294,13 @@ pub(super) fn many<T: Clone + Send + Sync + 'static>(
     Ok(matches.get_many(id).unwrap_or_default().cloned().collect())
 }
 
+pub(super) fn optional_many<T: Clone + Send + Sync + 'static>(
+    matches: &ArgMatches,
+    id: &str,
+) -> Result<Option<Vec<T>>, Error> {
+    Ok(matches.get_many(id).map(|all| all.cloned().collect()))
+}
+
 pub(super) fn nested<T: FromArgMatches>(matches: &ArgMatches, _id: &str) -> Result<T, Error> {
     T::from_arg_matches(matches)
 }

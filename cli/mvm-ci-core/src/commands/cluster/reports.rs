@@ -21,6 +21,8 @@ pub(super) struct NodeResponse {
     pub(super) host: Option<HostView>,
     pub(super) workers: Vec<RemoteWorker>,
     pub(super) problems: Vec<String>,
+    pub(super) settings: BTreeMap<String, String>,
+    pub(super) cluster_name: Option<String>,
     repositories: Option<Vec<String>>,
 }
 
@@ -31,6 +33,8 @@ impl From<MemberReport> for NodeResponse {
             host: Some(report.host),
             workers: report.workers,
             problems: report.problems,
+            settings: report.settings,
+            cluster_name: report.cluster_name,
             repositories: Some(report.repositories),
         }
     }
@@ -43,6 +47,8 @@ impl From<ClusterView> for NodeResponse {
             host: None,
             workers: Vec::new(),
             problems: Vec::new(),
+            settings: BTreeMap::new(),
+            cluster_name: None,
             repositories: None,
         }
     }

@@ -1,7 +1,7 @@
 //! `mvm-ci cluster status`: summarizes the members' reports.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::{self, Write},
     process::ExitCode,
 };
@@ -42,6 +42,9 @@ pub(super) async fn status(client: &Client, json: bool) -> CommandResult<ExitCod
     }))
 }
 
+/// The key of the cluster's name among the differences.
+const CLUSTER: &str = "cluster";
+
 /// The status of one member.
 #[derive(Debug, Default, Serialize)]
 struct MemberStatus {
@@ -56,6 +59,10 @@ struct MemberStatus {
     /// Problems that leave the node ready, such as a forge that refuses its token.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     problems: Vec<String>,
+    #[serde(skip)]
+    cluster_name: Option<String>,
+    #[serde(skip)]
+    settings: BTreeMap<String, String>,
     /// The node's own view of the cluster.
     status: Option<ClusterView>,
     /// The reason that `status` is missing.
@@ -78,6 +85,8 @@ impl MemberStatus {
                 draining: response.host.as_ref().map(|host| host.worker.draining),
                 host_error: response.host.and_then(|host| host.host_error),
                 problems: response.problems,
+                cluster_name: response.cluster_name,
+                settings: response.settings,
                 status: Some(response.view),
                 workers: response.workers,
                 ..listed
@@ -120,6 +129,9 @@ struct ClusterReport {
     /// The names that get no jobs, whether or not such a worker is connected.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     drained_workers: BTreeSet<String>,
+    /// Each setting in which the nodes differ, with its value on each node.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    differences: BTreeMap<String, BTreeMap<u64, String>>,
 }
 
 impl ClusterReport {
@@ -134,8 +146,18 @@ impl ClusterReport {
             let status = node.status.as_ref();
             node.voter && status.is_some_and(|view| view.quorum && view.leader == leader)
         };
+        let mut differences = BTreeMap::<String, BTreeMap<_, _>>::new();
+        for node in &nodes {
+            let name = node.cluster_name.clone().map(|it| (CLUSTER.into(), it));
+            for (key, value) in node.settings.clone().into_iter().chain(name) {
+                differences.entry(key).or_default().insert(node.id, value);
+            }
+        }
+        differences.retain(|_, values| values.values().min() != values.values().max());
+        let is_one = !differences.contains_key(CLUSTER);
         Self {
-            healthy: leader.is_some() && nodes.iter().all(is_healthy),
+            differences,
+            healthy: is_one && leader.is_some() && nodes.iter().all(is_healthy),
             leader,
             term,
             last_log_index,
@@ -161,6 +183,15 @@ impl ClusterReport {
         for problem in BTreeSet::from_iter(problems) {
             writeln!(to, "problem: {}", output::printable(problem))?;
         }
+        for (key, values) in &self.differences {
+            let values = values.iter().map(|(id, it)| format!("node {id} has {it}"));
+            let text = format!("{key}: {}", Vec::from_iter(values).join(", "));
+            writeln!(
+                to,
+                "problem: the nodes differ in {}",
+                output::printable(&text)
+            )?;
+        }
         writeln!(to, "{}", self.summary())
     }
 
@@ -174,7 +205,11 @@ impl ClusterReport {
     }
 
     fn row(&self, node: &MemberStatus) -> Vec<Cell> {
-        let role = match (self.leader == Some(node.id), node.voter) {
+        let leads = node
+            .status
+            .as_ref()
+            .is_some_and(|it| it.quorum && it.leader == Some(node.id));
+        let role = match (leads || self.leader == Some(node.id), node.voter) {
             (true, _) => "leader",
             (false, true) => "follower",
             (false, false) => "not joined",
@@ -209,6 +244,7 @@ impl ClusterReport {
         });
         let word = if self.healthy { "healthy" } else { "degraded" };
         let leader = match self.leader {
+            _ if self.differences.contains_key(CLUSTER) => "there are several clusters".to_owned(),
             Some(leader) => format!("node {leader} leads"),
             None => "no node leads".to_owned(),
         };
@@ -340,6 +376,31 @@ NODE  ADDRESS  ROLE      READY  TERM  APPLIED  LAG  ABOUT
 2     n2:3020  follower  yes    3     9        1
 problem: bad token
 healthy: node 1 leads, 2 of 2 nodes are ready
+",
+        );
+    }
+
+    #[test]
+    fn settings_and_clusters_that_differ_are_named() {
+        let alone = |id: u64| MemberStatus {
+            cluster_name: Some(format!("c{id}")),
+            settings: [
+                ("lease_ms".into(), format!("{id}000")),
+                ("tokens".into(), "none".into()),
+            ]
+            .into(),
+            ..node(id, Some(view(id, Some(id), 3, 9)))
+        };
+        check(
+            vec![alone(1), alone(2)],
+            false,
+            "\
+NODE  ADDRESS  ROLE    READY  TERM  APPLIED  LAG  ABOUT
+1     n1:3020  leader  yes    3     9        1
+2     n2:3020  leader  yes    3     9        1
+problem: the nodes differ in cluster: node 1 has c1, node 2 has c2
+problem: the nodes differ in lease_ms: node 1 has 1000, node 2 has 2000
+degraded: there are several clusters, 2 of 2 nodes are ready
 ",
         );
     }

@@ -46,6 +46,10 @@ pub(crate) struct KnownMembers {
     updating: Mutex<()>,
     /// The newest committed record.
     pub(crate) committed: Live<Committed>,
+    /// The members' addresses by the newest record.
+    pub(super) recorded: Live<Addresses>,
+    /// The recorded addresses that members have left for their configured ones.
+    pub(super) moved: Live<Addresses>,
     /// All members, by number.
     pub(crate) all: Live<Vec<Member>>,
     /// The other members, without those that were added and have never voted: anything may answer
@@ -60,12 +64,14 @@ impl KnownMembers {
             accepts_nodes: config.accepts_nodes(),
             updating: Mutex::default(),
             committed: Live::default(),
+            recorded: Live::default(),
+            moved: Live::default(),
             all: Live::default(),
             others: Live::default(),
         }
     }
 
-    pub(super) fn configured(&self) -> Addresses {
+    pub(crate) fn configured(&self) -> Addresses {
         let members = self.configured.iter();
         members.map(|it| (it.id, it.address())).collect()
     }
@@ -174,6 +180,10 @@ impl ClusterStore {
         let own = async {
             loop {
                 self.refresh_members();
+                self.refresh_strangers();
+                let others = self.members.others.get();
+                self.settings
+                    .combine(self.config.get().retention(), &others);
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
@@ -184,10 +194,11 @@ impl ClusterStore {
                 let began = tokio::time::Instant::now();
                 let others = self.members().into_iter().filter(|it| it.id != self.node);
                 join_all(others.map(|member| self.introduction_of(member.id))).await;
+                self.check_retention();
                 pause = self.round_pause(EXCHANGE_INTERVAL, began.elapsed());
             }
         };
-        tokio::join!(own, of_others);
+        tokio::join!(own, of_others, self.announce_settings(), self.find_moved());
     }
 
     /// Replaces the committed record, whatever its revision.
@@ -245,6 +256,12 @@ impl ClusterStore {
         }
         let listings = newest.members(&known.configured()).into_iter();
         let mut addresses: Addresses = listings.map(|(id, it)| (id, it.address)).collect();
+        known.recorded.set(addresses.clone());
+        for (node, left) in known.moved.get() {
+            if addresses.get(&node) == Some(&left) {
+                addresses.extend(known.configured().remove_entry(&node));
+            }
+        }
         for voter in voters {
             addresses.entry(voter).or_default();
         }

@@ -5,15 +5,12 @@ use std::time::{Duration, Instant};
 use mvm_queue_core::Query;
 use mvm_store_core::Record;
 
-use super::ClusterStore;
+use super::{ClusterStore, strangers::Contact};
 use crate::{
     consensus::{Reading, Unavailable},
     protocol::{self, Condition, Data, Introduction, Phase, Standing},
-    store::{Exchange, REFUSE_AFTER, Store as _},
+    store::{Exchange, REFUSE_AFTER, Store as _, peers::STANDING_TIMEOUT},
 };
-
-/// How long another node may take to say what it is.
-const STANDING_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The longest pause between two rounds of questions. Idle connections outlast it.
 const ROUND_PAUSE_MAX: Duration = Duration::from_secs(8);
@@ -88,12 +85,31 @@ impl ClusterStore {
             .await
         {
             Exchange::Answered(introduction) => {
+                if self.note_node(&introduction, Contact::Answer) {
+                    self.introduce_to(peer).await;
+                }
+                if self.is_superseded(&introduction) {
+                    return Err("its cluster was replaced by a restore".into());
+                }
                 self.learn_from(&introduction);
                 Ok(introduction)
             }
             Exchange::NotSent { detail } => Err(detail),
             Exchange::Lost => Err("no answer".into()),
         }
+    }
+
+    pub(crate) fn introduction(&self) -> Introduction {
+        Introduction {
+            standing: self.standing(),
+            condition: self.condition(),
+        }
+    }
+
+    /// Sends this node's introduction. A failure is left to the next round of questions.
+    pub(super) async fn introduce_to(&self, peer: u64) {
+        let (own, limit) = (self.introduction(), Instant::now() + STANDING_TIMEOUT);
+        let _: Exchange<()> = self.peers.call(peer, protocol::MEET, &own, limit).await;
     }
 
     /// What another node does in the cluster, now.
@@ -131,6 +147,10 @@ impl ClusterStore {
         self.refresh_members();
         condition.record = Record::clone(&self.members.committed.get().record);
         let config = self.config.get();
+        condition.retention = Some(config.retention());
+        condition.lease = Some(config.lease);
+        condition.succession = self.succession.get();
+        condition.restores = self.restores.get();
         let own = config.members.iter().find(|it| it.id == self.node);
         condition.http_ports = own.map(|own| [own.http_port, config.listen.port()]);
         if let Some(replica) = &*self.replica.lock() {

@@ -107,7 +107,7 @@ fn the_status_shows_invalid_files_and_repositories_that_differ() {
     let forge = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     fs::write(team.path("secret"), "a secret").unwrap();
     let settings = format!(
-        "public_url = 'http://localhost'\n\
+        "retain_days = 0\npublic_url = 'http://localhost'\n\
          [[repository]]\nurl = 'http://{}/team/app'\nforge = 'gitea'\n\
          webhook_secret_file = 'secret'\ntoken_file = 'secret'\n\
          [[repository.job]]\nname = 'test'\nimage = 'rust:1'\ncommand = 'true'\n",
@@ -116,6 +116,7 @@ fn the_status_shows_invalid_files_and_repositories_that_differ() {
     append("node1.toml", &settings);
     team.nodes[0].signal(Signal::HUP);
     shows("problem: node 2 has no [[repository]]", true);
+    shows("retain_days: node 1 has 0, node 2 has unset", true);
 }
 
 #[test]
