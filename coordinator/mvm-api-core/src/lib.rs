@@ -43,8 +43,8 @@ pub use self::{
     schemas::{BodyType, Schemas},
     short::{NewJob, Publish, SetStatus, ShortOffer},
     work::{
-        Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Logged, NewChunk, NewChunks,
-        Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
+        Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Leased, Logged, NewChunk,
+        NewChunks, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
     },
 };
 

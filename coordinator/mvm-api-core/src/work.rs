@@ -111,6 +111,19 @@ pub struct Claims<J = Value> {
     pub claims: Vec<Claimed<J>>,
 }
 
+/// A response with claimed jobs, and the length of their leases.
+#[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[schemars(rename = "{T}")]
+pub struct Leased<T> {
+    /// The response.
+    #[serde(flatten)]
+    pub response: T,
+    /// The time that each claim lasts without a renewal, under any leader. It is missing without
+    /// a claim, and until all members are upgraded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_ms: Option<u64>,
+}
+
 /// A job that a worker has claimed, with its secrets.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[schemars(rename = "Claim")]

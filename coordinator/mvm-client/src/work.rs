@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_api_core::{
-    Changed, Claimed, Claims, Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Logged,
-    NewChunk, NewChunks, Output, Prospect, Renewed,
+    Changed, Claimed, Claims, Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Leased,
+    Logged, NewChunk, NewChunks, Output, Prospect, Renewed,
 };
 use mvm_queue_core::{FencingToken, JobId, Report, Stream};
 use reqwest::Method;
@@ -88,7 +88,7 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn claim(&self, offer: &Offer) -> Result<Vec<Claimed>, ClientError> {
-        self.take(offer, false).await
+        Ok(self.take(offer, false).await?.response.claims)
     }
 
     /// Takes jobs that are begun at once, which saves [`Client::start`] for each.
@@ -97,13 +97,15 @@ impl Client {
     ///
     /// See [`ClientError`].
     pub async fn claim_and_start(&self, offer: &Offer) -> Result<Vec<Claimed>, ClientError> {
-        self.take(offer, true).await
+        Ok(self.take(offer, true).await?.response.claims)
     }
 
-    async fn take(&self, offer: &Offer, start: bool) -> Result<Vec<Claimed>, ClientError> {
+    /// The whole response of [`Client::claim`]. Only for the command `mvm-ci`.
+    #[doc(hidden)]
+    pub async fn take(&self, offer: &Offer, start: bool) -> Result<Leased<Claims>, ClientError> {
         let offer = offer.request(start);
-        let (_, claims): (_, Claims) = self.write(&["api", "v1", "claims"], Some(&offer)).await?;
-        Ok(claims.claims)
+        let (_, claims) = self.write(&["api", "v1", "claims"], Some(&offer)).await?;
+        Ok(claims)
     }
 
     /// Begins a job.
@@ -214,8 +216,9 @@ impl Client {
         report: &Report,
         offer: &Offer,
     ) -> Result<(Changed, Vec<Claimed>), ClientError> {
-        self.finish_and_take(job, token, report, offer.request(false))
+        self.finish_and_take(job, token, report, offer, false)
             .await
+            .map(split)
     }
 
     /// Does [`Client::finish`] and [`Client::claim_and_start`] in one write.
@@ -230,26 +233,27 @@ impl Client {
         report: &Report,
         offer: &Offer,
     ) -> Result<(Changed, Vec<Claimed>), ClientError> {
-        self.finish_and_take(job, token, report, offer.request(true))
+        self.finish_and_take(job, token, report, offer, true)
             .await
+            .map(split)
     }
 
-    async fn finish_and_take(
+    /// The whole response of [`Client::finish_and_claim`]. Only for the command `mvm-ci`.
+    #[doc(hidden)]
+    pub async fn finish_and_take(
         &self,
         job: &JobId,
         token: FencingToken,
         report: &Report,
-        offer: mvm_api_core::Offer,
-    ) -> Result<(Changed, Vec<Claimed>), ClientError> {
+        offer: &Offer,
+        start: bool,
+    ) -> Result<Leased<FinishedAndClaimed>, ClientError> {
         let body = FinishAndClaim {
             token,
             report: report.clone(),
-            offer,
+            offer: offer.request(start),
         };
-        let client = self.asking_one();
-        let FinishedAndClaimed { id, state, claims } =
-            client.held(job, "finish-and-claim", &body).await?;
-        Ok((Changed { id, state }, claims))
+        self.asking_one().held(job, "finish-and-claim", &body).await
     }
 
     async fn held<T: serde::de::DeserializeOwned>(
@@ -261,4 +265,9 @@ impl Client {
         let segments = ["api", "v1", "jobs", &job.0, what];
         Ok(self.write(&segments, Some(body)).await?.1)
     }
+}
+
+fn split(leased: Leased<FinishedAndClaimed>) -> (Changed, Vec<Claimed>) {
+    let FinishedAndClaimed { id, state, claims } = leased.response;
+    (Changed { id, state }, claims)
 }

@@ -22,8 +22,12 @@ use crate::{MachineJob, Machines, Size, payload::TIME_LIMIT_MS};
 pub const ORDER_FILE: &str = "order.json";
 /// A named pipe.
 pub const STARTED_PIPE: &str = "started";
+/// An empty file, which the worker creates once the cluster has committed the start.
+pub const PROCEED_FILE: &str = "proceed";
 /// The number of artifacts in decimal, also if it is 0. It is missing if they could not be saved.
 pub const KEPT_FILE: &str = "kept";
+/// The reason why the artifacts are incomplete, if they are. It is written before [`KEPT_FILE`].
+pub const OMISSION_FILE: &str = "omission";
 /// An [`Ending`] as JSON.
 pub const ENDING_FILE: &str = "ending.json";
 /// A directory with the merged artifacts of [`MachineJob::inputs`]: only directories and regular
@@ -66,6 +70,12 @@ pub struct Attempt {
     pub time_limit: Duration,
     /// The number of lost attempts after which the job is dead.
     pub losses_max: u32,
+    /// See [`mvm_queue_core::is_deployment`].
+    #[serde(default)]
+    pub is_deployment: bool,
+    /// Whether the command waits for [`PROCEED_FILE`]. The wait counts towards its time limit.
+    #[serde(default)]
+    pub awaits_start: bool,
 }
 
 impl Attempt {
@@ -85,6 +95,8 @@ impl Attempt {
             size: machines.size(&spec.labels)?,
             time_limit: Duration::from_millis(spec.timeout_ms.unwrap_or(TIME_LIMIT_MS)),
             losses_max: spec.losses_max,
+            is_deployment: mvm_queue_core::is_deployment(spec),
+            awaits_start: false,
         })
     }
 

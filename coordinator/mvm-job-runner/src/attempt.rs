@@ -8,13 +8,14 @@ use mvm_gateway::Policy;
 use mvm_job_core::{
     Machines, Network,
     order::{
-        Attempt, ENDING_FILE, Ending, INPUTS, KEPT_FILE, Order, STARTED_PIPE, WORKSPACE,
-        artifacts_folder,
+        Attempt, ENDING_FILE, Ending, INPUTS, KEPT_FILE, OMISSION_FILE, Order, PROCEED_FILE,
+        STARTED_PIPE, WORKSPACE, artifacts_folder,
     },
 };
 use mvm_lab_core::ExitStatus;
 use mvm_text::{counted, duration::show};
 use mvm_topology::MachineConfig;
+use rustix::process::{Signal, getpid, kill_process};
 use tokio::{
     net::lookup_host,
     process::Command,
@@ -34,6 +35,9 @@ const PREPARATION_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The time after the limit for stopping the command and saving its files. The leader ends the
 /// attempt 15 s after its limit.
 const SAVING_GRACE: Duration = Duration::from_secs(7);
+/// The time after the limit at which a deployment's runner kills itself, and with it the machine.
+const KILL_GRACE: Duration = Duration::from_secs(10);
+const PROCEED_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The status of a process after `SIGKILL`.
 const SIGKILL_STATUS: i32 = 137;
 
@@ -84,10 +88,18 @@ async fn run_attempt(
     .await?;
     // Until here, SIGTERM ends this process.
     let mut terminations = signal(SignalKind::terminate()).map_err(host_error)?;
+    // The leader counts from a later time.
+    let limit = Instant::now() + attempt.time_limit;
     fs::write(folder.join(STARTED_PIPE), "\n").map_err(host_error)?;
-    let deadline = Instant::now() + attempt.time_limit + SAVING_GRACE;
+    if attempt.awaits_start {
+        kill_self_at(limit + KILL_GRACE);
+        if !may_proceed(folder, limit).await {
+            return record(folder, &Ending::TimedOut);
+        }
+    }
+    let deadline = limit + SAVING_GRACE;
     let grace_period = attempt.job.grace_period();
-    let running = sandbox.run(attempt.time_limit, grace_period, terminations.recv());
+    let running = sandbox.run(limit - Instant::now(), grace_period, terminations.recv());
     let status = with_watchdog(order, logs, running).await?;
     // The result stands even if this process is killed while it saves files.
     record(folder, &ending(status, attempt, commit))?;
@@ -108,6 +120,24 @@ async fn run_attempt(
     }
     sandbox.end().await;
     Ok(())
+}
+
+/// Waits for the worker's permission, and returns whether it came before `limit`.
+async fn may_proceed(folder: &Path, limit: Instant) -> bool {
+    while Instant::now() < limit && !folder.join(PROCEED_FILE).exists() {
+        sleep(PROCEED_POLL_INTERVAL).await;
+    }
+    Instant::now() < limit
+}
+
+/// Uses a thread, because a frozen worker blocks the runtime in a write of output.
+fn kill_self_at(deadline: Instant) {
+    std::thread::spawn(move || {
+        while Instant::now() < deadline {
+            std::thread::park_timeout(deadline - Instant::now());
+        }
+        kill_process(getpid(), Signal::KILL)
+    });
 }
 
 /// Checks that the host can run jobs, so that a broken host does not claim and lose one job after
@@ -154,6 +184,13 @@ async fn prepare(
         Some(url) => Some(checkout::check_out(url, &order.machines, attempt).await?),
         None => None,
     };
+    if checkout.as_ref().is_some_and(|it| it.lacks_lfs) {
+        fs::write(folder.join(OMISSION_FILE), "its checkout lacked LFS files")
+            .map_err(host_error)?;
+    }
+    if attempt.is_deployment {
+        checkout::refuse_pointers(&folder.join(INPUTS))?;
+    }
     let mut machine = MachineConfig::new("job");
     (machine.cpus, machine.memory_mib) = (size.cpus, size.memory_mib);
     if job.network == Network::Public {
@@ -279,17 +316,29 @@ async fn save_files(
     {
         let mib = order.machines.artifacts_mib;
         let report = attempt.job.report.as_slice();
-        match sandbox.save_artifacts(&patterns, target.clone(), mib).await {
-            Ok(count) => {
+        let optional = patterns
+            .get(attempt.job.artifacts.len())
+            .map(String::as_str);
+        match sandbox
+            .save_artifacts(&patterns, optional, target.clone(), mib)
+            .await
+        {
+            Ok((count, omission)) => {
                 print_status(&format!("kept {}", counted(count, "artifact", "artifacts")));
-                if let Err(error) = fs::write(folder.join(KEPT_FILE), count.to_string()) {
+                let noted =
+                    omission.map_or(Ok(()), |why| fs::write(folder.join(OMISSION_FILE), why));
+                if let Err(error) =
+                    noted.and_then(|()| fs::write(folder.join(KEPT_FILE), count.to_string()))
+                {
                     tracing::warn!("could not record the number of artifacts: {error}");
                 }
             }
             Err(error) if !report.is_empty() => {
-                match sandbox.save_artifacts(report, target, mib).await {
-                    Ok(1..) => tracing::warn!("only the report is kept of the artifacts: {error}"),
-                    Ok(0) | Err(_) => tracing::warn!("no artifacts are kept: {error}"),
+                match sandbox.save_artifacts(report, None, target, mib).await {
+                    Ok((1.., _)) => {
+                        tracing::warn!("only the report is kept of the artifacts: {error}")
+                    }
+                    Ok((0, _)) | Err(_) => tracing::warn!("no artifacts are kept: {error}"),
                 }
             }
             Err(error) => tracing::warn!("no artifacts are kept: {error}"),
@@ -313,5 +362,20 @@ fn ending(status: Option<ExitStatus>, attempt: &Attempt, commit: Option<String>)
             attempt.size.memory_mib
         )),
         ExitStatus::Code(_) => Ending::Failed(status.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deployment_proceeds_only_with_permission_and_within_its_limit() {
+        let folder = tempfile::tempdir().unwrap();
+        let within = |time| may_proceed(folder.path(), Instant::now() + time);
+        assert!(!within(PROCEED_POLL_INTERVAL).await);
+        fs::write(folder.path().join(PROCEED_FILE), "").unwrap();
+        assert!(within(PREPARATION_TIMEOUT).await);
+        assert!(!within(Duration::ZERO).await);
     }
 }

@@ -105,6 +105,13 @@ impl<'a, T> LeaseRenewer<'a, T> {
         }
     }
 
+    /// Returns the response to a renewal that is sent from now on.
+    pub(crate) async fn confirm(&mut self) -> Result<T, LeaseLost> {
+        self.abandon_request();
+        self.renew_now();
+        self.next().await
+    }
+
     /// Renews the lease until it is lost, and ignores the responses.
     pub(crate) async fn until_lost(mut self) {
         while self.next().await.is_ok() {}

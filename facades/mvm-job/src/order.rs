@@ -58,6 +58,8 @@ impl Attempt {
             size: self.size,
             time_limit: self.time_limit,
             losses_max: self.losses_max,
+            is_deployment: false,
+            awaits_start: false,
         };
         attempt.cache_file(data_dir, name)
     }

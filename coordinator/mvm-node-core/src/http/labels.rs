@@ -11,13 +11,28 @@ use super::{
     problem::Problem,
     store_calls::{NamedJob, mismatch, read},
 };
-use crate::{auth::Identity, store::Store};
+use crate::{
+    auth::Identity,
+    repository::{admits, confinement},
+    store::Store,
+};
+
+/// Checks a worker's labels, and returns its [`confinement`]. Offering fewer labels than its token
+/// has does not lift that.
+pub(super) fn confine<S>(
+    app: &App<S>,
+    identity: Option<&Identity>,
+    offered: &BTreeSet<String>,
+) -> Result<BTreeSet<BTreeSet<String>>, Problem> {
+    permit(identity, offered)?;
+    let labels = identity
+        .and_then(|it| it.labels.as_ref())
+        .unwrap_or(offered);
+    Ok(confinement(&app.host.repositories.get(), labels))
+}
 
 /// Refuses labels that the request's token may not offer. A worker gets only jobs whose labels it offers.
-pub(super) fn permit(
-    identity: Option<&Identity>,
-    labels: &BTreeSet<String>,
-) -> Result<(), Problem> {
+fn permit(identity: Option<&Identity>, labels: &BTreeSet<String>) -> Result<(), Problem> {
     let Some(Identity {
         name,
         labels: Some(allowed),
@@ -46,7 +61,11 @@ pub(super) async fn permit_job<S: Store>(
 ) -> Result<Request, Problem> {
     let (mut parts, body) = request.into_parts();
     let NamedJob(job) = NamedJob::from_request_parts(&mut parts, &()).await?;
-    permit(Some(identity), &labels_of(app, job).await?)?;
+    let labels = labels_of(app, job).await?;
+    if !admits(&confine(app, Some(identity), &labels)?, &labels) {
+        let detail = format!("the token {} is only for untrusted jobs", identity.name);
+        return Err(Problem::out_of_scope(detail));
+    }
     Ok(Request::from_parts(parts, body))
 }
 

@@ -3,13 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{
+    Extension,
     body::Body,
     extract::{RawQuery, State},
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
 use mvm_api_core::{
-    KIND_BYTES_MAX, NewJob, Offer, Publish, SetStatus, ShortOffer, URL_BYTES_MAX,
+    KIND_BYTES_MAX, Leased, NewJob, Offer, Publish, SetStatus, ShortOffer, URL_BYTES_MAX,
     generic::ShortClaim,
 };
 use mvm_queue_core::{Change, FETCH_KIND, FLOW_KIND, JobSpec, JobState, Report};
@@ -24,7 +25,7 @@ use super::{
     store_calls::{self, NamedJob, of_request},
     v1, view, work,
 };
-use crate::store::Store;
+use crate::{auth::Identity, store::Store};
 
 type Shared<S> = State<Arc<App<S>>>;
 type Answered = Result<Response, Problem>;
@@ -90,6 +91,7 @@ pub(super) async fn publish<S: Store>(
 /// `POST /queue/claim`
 pub(super) async fn claim<S: Store>(
     State(app): Shared<S>,
+    identity: Option<Extension<Identity>>,
     headers: HeaderMap,
     body: Body,
 ) -> Answered {
@@ -101,15 +103,15 @@ pub(super) async fn claim<S: Store>(
         kinds,
         start: false,
     };
-    // Every token may offer no labels.
-    let (claims, request) = work::take(&app, None, &headers, offer).await?;
+    let (claims, request) = work::take(&app, identity.as_deref(), &headers, offer).await?;
     Ok(match claims.into_iter().next() {
         Some(claim) => {
-            let job = ShortClaim {
+            let lease_ms = claim.lease_ms;
+            let response = ShortClaim {
                 token: claim.token,
                 job: view::claim(claim),
             };
-            of_request(Sorted(job), &request)
+            of_request(Sorted(Leased { response, lease_ms }), &request)
         }
         None => of_request(StatusCode::NO_CONTENT, &request),
     })

@@ -73,6 +73,11 @@ fn jobs<S: Store>() -> Vec<Endpoint<S>> {
             .problem(409)
             .answers::<api::Changed>(201, "the new job")
             .location("URL of the new job"),
+        Endpoint::post(SUBMIT, "/api/v1/jobs/{id}/release", "release a deployment that is held, or whose outcome is unknown", rerun::release::<S>)
+            .problem(409)
+            .problem(503)
+            .problem(504)
+            .answers::<api::Changed>(200, "the job's current state"),
         Endpoint::delete(ADMIN, "/api/v1/jobs/{id}", "delete a job that has ended, with its output and artifacts", artifacts::delete_job::<S>)
             .changes()
             .problem(409)
@@ -209,6 +214,12 @@ fn work<S: Store>() -> Vec<Endpoint<S>> {
             .moves(),
         Endpoint::post(WORKER, "/api/v1/jobs/{id}/artifacts", "upload artifacts (JSON: token, node, files, bytes, pieces)", artifacts::upload::<S>)
             .takes::<api::ArtifactUpload>(json!({"token": 1, "files": 1, "bytes": 3, "pieces": [{"path": "out/a", "offset": 0, "base64": "aGkK"}]}))
+            .problem(409)
+            .problem(503)
+            .problem(507)
+            .answers::<api::ArtifactsReceived>(200, "the pieces are on one node's disk"),
+        Endpoint::post(WORKER, "/api/v1/jobs/{id}/output", "upload output that exceeds the log (JSON: as for artifacts)", output::upload::<S>)
+            .takes::<api::ArtifactUpload>(json!({"token": 1, "files": 1, "bytes": 3, "pieces": [{"path": "stdout", "offset": 0, "base64": "aGkK"}]}))
             .problem(409)
             .problem(503)
             .problem(507)

@@ -15,12 +15,13 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_api_core::{
-    CHUNKS_BODY_BYTES_MAX, Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Logged,
-    NewChunk, NewChunks, Offer, Output, Prospect, RemoteWorker, Renewed, Workers, generic::Claims,
+    CHUNKS_BODY_BYTES_MAX, Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Leased,
+    Logged, NewChunk, NewChunks, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
+    generic::{Claimed, Claims},
 };
 use mvm_queue_core::{
-    Answer, CHUNK_BYTES_MAX, Change, Effect, OutputChunk, Query, RawClaim, RequestId,
-    validate_offer,
+    Answer, CHUNK_BYTES_MAX, Change, Effect, KeeperFact, OutputChunk, Query, RawClaim, RawJson,
+    RequestId, validate_offer,
 };
 use tokio::time::{sleep, timeout_at};
 
@@ -37,8 +38,8 @@ use super::{
 };
 use crate::{
     auth::Identity,
-    consensus::Unavailable,
-    store::Store,
+    consensus::{Barrier, Reading, Unavailable},
+    store::{Deadline, Store},
     worker::{POLL_INTERVAL, log_change, until_ready},
 };
 
@@ -50,6 +51,9 @@ const DEFERRED_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time after which a request with many chunks is answered with those that are stored.
 const CHUNKS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// After a restart, each worker has heard the new length of leases within this time.
+const RELEARN_TIME: Duration = Duration::from_secs(30);
 
 type Shared<S> = State<Arc<App<S>>>;
 type Answered = Result<Response, Problem>;
@@ -70,13 +74,14 @@ pub(super) async fn contact<S: Store>(
         wait,
     } = body::json(&headers, body).await?;
     check_offer(&worker, slots, &labels, &kinds)?;
-    labels::permit(identity.as_deref(), &labels)?;
+    let confined_to = Vec::from_iter(labels::confine(&app, identity.as_deref(), &labels)?);
     if app.host.control.is_stopping() {
         return Err(Problem::unavailable(&Unavailable::ShuttingDown));
     }
     let query = Query::Ready {
         labels: labels.clone(),
         kinds: kinds.clone(),
+        confined_to,
     };
     let wait_until = tokio::time::Instant::now() + CONTACT_TIMEOUT;
     app.roster.note(
@@ -175,8 +180,15 @@ pub(super) async fn claim<S: Store>(
 ) -> Answered {
     let offer = body::json(&headers, body).await?;
     let (claims, request) = take(&app, identity.as_deref(), &headers, offer).await?;
-    let claims: Vec<_> = claims.into_iter().map(view::claim).collect();
-    Ok(of_request(Sorted(Claims { claims }), &request))
+    let response = leased(claims, |claims| Claims { claims });
+    Ok(of_request(Sorted(response), &request))
+}
+
+fn leased<T>(claims: Vec<RawClaim>, respond: impl FnOnce(Vec<Claimed<RawJson>>) -> T) -> Leased<T> {
+    Leased {
+        lease_ms: claims.first().and_then(|claim| claim.lease_ms),
+        response: respond(claims.into_iter().map(view::claim).collect()),
+    }
 }
 
 /// Claims jobs for a worker.
@@ -187,7 +199,7 @@ pub(super) async fn take<S: Store>(
     offer: Offer,
 ) -> Result<(Vec<RawClaim>, RequestId), Problem> {
     let worker = offer.worker.clone();
-    let change = claim_change(app, identity, offer)?;
+    let change = claim_change(app, identity, offer).await?;
     let request = request_id(app, headers)?;
     let effect = propose(app, &request, change).await;
     app.invitations.remove(&worker);
@@ -197,7 +209,7 @@ pub(super) async fn take<S: Store>(
     }
 }
 
-fn claim_change<S>(
+async fn claim_change<S: Store>(
     app: &App<S>,
     identity: Option<&Identity>,
     offer: Offer,
@@ -210,7 +222,7 @@ fn claim_change<S>(
         start,
     } = offer;
     check_offer(&worker, slots, &labels, &kinds)?;
-    labels::permit(identity, &labels)?;
+    let confined_to = Vec::from_iter(labels::confine(app, identity, &labels)?);
     Ok(Change::Claim {
         node: app.node,
         worker,
@@ -218,7 +230,40 @@ fn claim_change<S>(
         labels,
         kinds,
         start,
+        lease_ms: Some(millis(lease(app).await)),
+        confined_to,
     })
+}
+
+/// Returns the length of a remote worker's lease. An older worker keeps to the length that it last
+/// heard: from any member, or from this node before a restart, as the leases of that time show.
+async fn lease<S: Store>(app: &App<S>) -> Duration {
+    let held = app.held_at_start.get_or_try_init(async || {
+        let reading = app
+            .store
+            .read(Barrier::Local, Query::Keeper, Deadline::starting_now());
+        let Reading::Done {
+            answer: Answer::Keeper { facts },
+            ..
+        } = reading.await
+        else {
+            return Err(());
+        };
+        let lengths = facts.iter().filter_map(|fact| match fact {
+            KeeperFact::Lease { lease_ms, .. } => *lease_ms,
+            _ => None,
+        });
+        Ok((
+            Duration::from_millis(lengths.max().unwrap_or(0)),
+            Instant::now(),
+        ))
+    });
+    let earlier = held
+        .await
+        .ok()
+        .filter(|(_, at)| at.elapsed() < RELEARN_TIME);
+    let longest = earlier.map(|it| it.0).max(app.store.longest_lease());
+    longest.unwrap_or_default().max(app.host.lease)
 }
 
 fn check_offer(
@@ -403,7 +448,7 @@ pub(super) async fn finish_and_claim<S: Store>(
     let job = id.clone();
     let changes = vec![
         Change::Finish { job, token, report },
-        claim_change(&app, identity.as_deref(), offer)?,
+        claim_change(&app, identity.as_deref(), offer).await?,
     ];
     let request = request_id(&app, &headers)?;
     let mut outcomes = match propose(&app, &request, Change::All { changes }).await? {
@@ -415,11 +460,77 @@ pub(super) async fn finish_and_claim<S: Store>(
             Ok(Effect::Ended { state, .. }),
             Ok(Effect::Claimed { claims }),
         ] => {
-            let (state, claims) = (*state, claims.drain(..).map(view::claim).collect());
-            let response = FinishedAndClaimed { id, state, claims };
+            let (state, claims) = (*state, std::mem::take(claims));
+            let response = leased(claims, |claims| FinishedAndClaimed { id, state, claims });
             Ok(of_request(Sorted(response), &request))
         }
         [.., Err(refusal)] => Err(Problem::refused(refusal).of_request(&request)),
         other => Err(mismatch(&other)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mvm_queue_core::{JobId, JobSpec};
+    use serde_json::json;
+
+    use super::*;
+    use crate::{
+        http::{Guard, Host},
+        repository::Repository,
+        store::MemoryStore,
+    };
+
+    /// Starts a node, submits a job with these labels, and claims as an untrusted worker.
+    async fn claim_at(store: &Arc<MemoryStore>, host: Host, labels: &[&str]) -> Vec<RawClaim> {
+        let app = App::on_host(Arc::clone(store), 1, "secret", Guard::default(), host);
+        let mut spec = Box::new(JobSpec::new("work", json!({})));
+        spec.labels.extend(labels.iter().map(ToString::to_string));
+        let submit = Change::Submit {
+            job: JobId(new_id(&app)),
+            submitted_on: 1,
+            spec,
+            tick: None,
+        };
+        propose(&app, &RequestId(new_id(&app)), submit)
+            .await
+            .unwrap();
+        let offer = json!({"worker": "w", "slots": 2, "labels": ["untrusted"]});
+        let offer = serde_json::from_value(offer).unwrap();
+        take(&app, None, &HeaderMap::new(), offer).await.unwrap().0
+    }
+
+    #[tokio::test]
+    async fn a_restart_does_not_shorten_the_lease_of_a_busy_worker() {
+        let store = Arc::new(MemoryStore::new());
+        for lease in [60, 15].map(Duration::from_secs) {
+            let claims = claim_at(
+                &store,
+                Host {
+                    lease,
+                    ..Host::default()
+                },
+                &[],
+            )
+            .await;
+            assert_eq!(leased(claims, drop).lease_ms, Some(60_000));
+        }
+    }
+
+    #[tokio::test]
+    async fn an_untrusted_worker_claims_only_untrusted_jobs() {
+        let settings = json!([{
+            "forge": "gitea", "url": "https://host/team/app", "jobs_file": "jobs.toml",
+            "webhook_secret_file": "/secret", "token_file": "/token",
+            "allow": [{"forks": true, "required_labels": ["untrusted"]}],
+        }]);
+        let settings = serde_json::from_value(settings).unwrap();
+        let all = Repository::all(settings, Some("https://ci"), &|_| Ok("hush".into()));
+        let (all, store) = (Arc::from(all.unwrap()), Arc::new(MemoryStore::new()));
+        for labels in [&[][..], &["untrusted"]] {
+            let host = Host::default();
+            host.repositories.set(Arc::clone(&all));
+            assert_eq!(claim_at(&store, host, labels).await.len(), labels.len());
+        }
     }
 }

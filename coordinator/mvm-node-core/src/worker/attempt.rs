@@ -1,6 +1,7 @@
 //! Runs one attempt at a job: keeps its lease, uploads its output and reports its result.
 
 mod artifacts;
+mod deployment;
 
 use std::{
     collections::BTreeMap,
@@ -19,18 +20,22 @@ use futures_util::{
 };
 use mvm_queue_core::{RawClaim, Report, RequestId, Stream};
 use mvm_store_core::{always, sometimes};
-use tokio::time::{Instant, MissedTickBehavior, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior, sleep_until},
+};
 
 use super::{
     Assignment, Directive, Failure, Queue, Update,
     control::{Control, Order},
     host::Host,
     log::Log,
-    outputs::{Output, Outputs},
     upload::{Progress, Upload},
     work::{Event, Work},
 };
 use crate::{
+    artifacts::outputs::{self, Output, Outputs},
+    config::LEASE,
     id,
     lease::{LeaseLost, LeaseRenewer},
 };
@@ -105,6 +110,8 @@ struct JobAttempt<'a> {
     began: bool,
     /// Whether the claim has started the job in the store.
     is_started: bool,
+    /// Delays the worker's stop.
+    deployment: Option<watch::Receiver<()>>,
     /// Output that is not in the store yet.
     log: Log,
     upload: Upload<'a>,
@@ -116,16 +123,26 @@ struct JobAttempt<'a> {
 
 impl<'a> JobAttempt<'a> {
     fn new(runner: &'a AttemptRunner, claim: &'a RawClaim, claimed_at: Instant) -> Self {
-        let (queue, lease) = (&*runner.queue, runner.queue.lease());
+        let queue = &*runner.queue;
+        let lease = claim.lease_ms.map_or(queue.lease(), Duration::from_millis);
         let send = move |number| renew(queue, claim, number).boxed();
+        // A deployment must soon hear of its release, however long its lease is.
+        let pace = if claim.is_deployment {
+            lease.min(LEASE)
+        } else {
+            lease
+        };
+        let mut renewer = LeaseRenewer::new(pace, claimed_at, send);
+        renewer.set_confirmation_timeout(Some(lease));
         Self {
             runner,
             claim,
             lease,
-            renewer: LeaseRenewer::new(lease, claimed_at, send),
+            renewer,
             report_by: None,
             began: false,
             is_started: false,
+            deployment: None,
             log: Log::default(),
             upload: Upload::new(queue, claim),
             output: None,
@@ -149,15 +166,22 @@ impl<'a> JobAttempt<'a> {
             // This precedes the report, after which this worker could claim the job again.
             self.runner.lost.store(true, Ordering::Relaxed);
         }
+        before(self.stop_timeout(), self.deliver(report)).await
+    }
+
+    /// Sends the rest of the log, the artifacts and the report.
+    async fn deliver(&mut self, report: Report) -> Result<NextJob, LeaseLost> {
         // Finished work does no harm if the job belongs to another worker by now. If it does not,
         // the report saves the job from running again.
-        self.renewer.set_confirmation_timeout(Some(2 * self.lease));
+        let timeout = (!self.is_deploying()).then_some(2 * self.lease);
+        self.renewer.set_confirmation_timeout(timeout);
+        self.await_cluster().await?;
         self.renewer.abandon_request();
         let left_out = self.end_log();
         self.upload_rest().await?;
-        self.send_artifacts().await?;
+        let is_sent = self.send_files(left_out).await?;
         self.renewer.abandon_request();
-        self.end_output(left_out || !self.upload.is_done());
+        self.end_output(!is_sent && (left_out || !self.upload.is_done()));
         self.finish(report).await
     }
 
@@ -211,8 +235,9 @@ impl<'a> JobAttempt<'a> {
         let mut gather = tokio::time::interval(OUTPUT_BATCH_INTERVAL);
         gather.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut orders = self.runner.control.orders();
-        let mut given_back = false;
+        let (mut given_back, mut is_released, mut is_log_refused) = (false, false, false);
         loop {
+            let is_deploying = self.is_deploying();
             let give_back = async {
                 if given_back
                     || orders
@@ -226,6 +251,16 @@ impl<'a> JobAttempt<'a> {
             let is_uploaded = self.upload.is_done();
             tokio::select! {
                 event = work.next_event() => match event {
+                    Event::Began if self.claim.is_deployment => {
+                        (self.began, is_preparing) = (true, false);
+                        if self.runner.control.is_stopping() {
+                            return Ok(Report::Lost);
+                        }
+                        match before(self.stop_timeout(), self.start_deployment()).await? {
+                            Directive::Continue => work.proceed(),
+                            Directive::Cancel => return Ok(Report::Cancelled),
+                        }
+                    }
                     Event::Began => {
                         self.began = true;
                         if std::mem::take(&mut is_preparing) {
@@ -234,6 +269,7 @@ impl<'a> JobAttempt<'a> {
                     }
                     Event::Output(stream, bytes) => self.record_output(stream, &bytes),
                     Event::Omitted(stream, bytes) => self.record_omission(stream, bytes),
+                    Event::Ended(_) if is_released => return Err(LeaseLost),
                     // The worker is stopping; the job itself was not cancelled.
                     Event::Ended(Report::Cancelled) if given_back => {
                         // The streams of other kinds have only what the job wrote.
@@ -248,19 +284,24 @@ impl<'a> JobAttempt<'a> {
                     }
                     Event::Ended(report) => return Ok(report),
                 },
-                () = give_back => {
+                () = give_back, if !is_deploying => {
                     given_back = true;
                     work.kill();
                 }
-                directive = self.renewer.next() => {
-                    // An early return drops the work, which stops it.
-                    if directive? == Directive::Cancel {
+                directive = self.renewer.next(), if !is_released => {
+                    is_released = is_deploying && directive.is_err();
+                    is_log_refused = is_released;
+                    // An early return drops the work, which kills it.
+                    if is_released || directive? == Directive::Cancel {
                         work.cancel();
                     }
                 }
-                progress = self.upload.advance() => {
-                    progress?;
-                }
+                progress = self.upload.advance(), if !is_log_refused => match progress {
+                    // A node's own error is a refusal too, so the next renewal decides.
+                    Err(LeaseLost) if is_deploying => is_log_refused = true,
+                    Err(lost) => return Err(lost),
+                    Ok(_) => {}
+                },
                 _ = gather.tick(), if is_uploaded => self.upload.extend(self.log.take()),
             }
         }
@@ -271,9 +312,13 @@ impl<'a> JobAttempt<'a> {
         if !self.is_started {
             self.update_until_decided("start", Update::Start).await?;
         }
+        self.start_time_limit();
+        Ok(())
+    }
+
+    fn start_time_limit(&mut self) {
         let limit = self.claim.spec.timeout_ms.map(Duration::from_millis);
         self.report_by = limit.map(|limit| Instant::now() + limit + UPLOAD_GRACE);
-        Ok(())
     }
 
     /// Waits for an upload after the work has ended, and renews the lease meanwhile. On a slow
@@ -321,13 +366,17 @@ impl<'a> JobAttempt<'a> {
     fn end_log(&mut self) -> bool {
         let (job, token) = (&self.claim.job, self.claim.token);
         let on_disk = self.output.is_some();
+        let will_be_sent = self.output_transfer().is_some();
         self.log.finish(|stream, bytes| {
             let lost = self.lost.get(&stream).copied().unwrap_or(0);
             let stream = match stream {
                 mvm_exec::Stream::Stdout => "stdout",
                 mvm_exec::Stream::Stderr => "stderr",
             };
-            let place = self.runner.queue.long_output(job, token, stream);
+            let place = match will_be_sent {
+                true => outputs::href(job, token, stream),
+                false => self.runner.queue.long_output(job, token, stream),
+            };
             let place = match (on_disk, lost) {
                 (false, _) => String::new(),
                 (true, 0) => format!("; all of it: {place}"),
@@ -414,8 +463,7 @@ impl<'a> JobAttempt<'a> {
         }
         if before(self.renewer.expiry(), self.upload.cut(&reason)).await? == Progress::NoRoom {
             // A leader with room for a renewal accepts the remark, unless it is of an older release.
-            self.renewer.renew_now();
-            self.renewer.next().await?;
+            self.renewer.confirm().await?;
             before(self.renewer.expiry(), self.upload.cut(&reason)).await?;
         }
         Ok(())

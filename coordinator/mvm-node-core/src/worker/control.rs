@@ -32,6 +32,8 @@ pub(crate) struct Control {
     workflows: AtomicU32,
     stopping: AtomicBool,
     orders: watch::Sender<Order>,
+    /// Each deployment that has begun holds a receiver.
+    deployments: watch::Sender<()>,
     host_error: watch::Sender<Option<String>>,
 }
 
@@ -52,6 +54,7 @@ impl Control {
             workflows: AtomicU32::new(0),
             stopping: AtomicBool::new(false),
             orders: watch::Sender::new(Order::Work),
+            deployments: watch::Sender::new(()),
             host_error: watch::Sender::new(None),
         }
     }
@@ -137,7 +140,8 @@ impl Control {
         });
     }
 
-    /// Lets it finish what it has for so long, then has it give back the rest.
+    /// Lets it finish what it has for so long, then has it give back the rest, except for
+    /// deployments that have begun.
     pub(crate) async fn stop(&self, grace: Duration) {
         self.stopping.store(true, Ordering::Relaxed);
         self.drain(true);
@@ -149,6 +153,19 @@ impl Control {
         // Whatever is left then is given back.
         let _ = tokio::time::timeout(grace, idle).await;
         self.orders.send_replace(Order::GiveBack);
+        if !self.deployments.is_closed() {
+            tracing::warn!("waiting for a running deployment; `mvm-ci job cancel` ends it sooner");
+        }
+    }
+
+    /// Delays [`Control::deployments_ended`] until the result is dropped.
+    pub(super) fn begin_deployment(&self) -> watch::Receiver<()> {
+        self.deployments.subscribe()
+    }
+
+    /// Waits until no deployment runs or reports.
+    pub(crate) async fn deployments_ended(&self) {
+        self.deployments.closed().await;
     }
 
     pub(super) fn orders(&self) -> watch::Receiver<Order> {

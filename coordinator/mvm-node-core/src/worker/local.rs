@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use mvm_queue_core::{
     Answer, CHUNK_BYTES_MAX, Change, Command, Effect, FencingToken, JobId, JobSpec, LOG_CHUNKS_MAX,
-    OutputChunk, Query, RawClaim, Report, RequestId, node_worker_name,
+    OutputChunk, Query, RawClaim, Report, RequestId,
 };
 use tokio::time::Instant;
 
@@ -45,8 +45,7 @@ impl<S: Store> Queue for LocalQueue<S> {
     }
 
     fn ready(&self) -> BoxFuture<'_, ()> {
-        let ready =
-            |Offer { labels, kinds }| until_ready(&*self.store, Query::Ready { labels, kinds });
+        let ready = |offer: Offer| until_ready(&*self.store, offer.ready());
         self.offer.follow(ready).map(drop).boxed()
     }
 
@@ -144,21 +143,15 @@ impl<S: Store> Queue for LocalQueue<S> {
     }
 
     fn long_output(&self, job: &JobId, token: FencingToken, stream: &str) -> String {
-        format!("/api/v1/jobs/{job}/attempts/{token}/{stream}")
+        crate::artifacts::outputs::href(job, token, stream)
     }
 }
 
 impl<S: Store> LocalQueue<S> {
     fn claim_change(&self, slots: u32, may_start: bool) -> Change {
-        let Offer { labels, kinds } = self.offer.get();
-        Change::Claim {
-            node: self.node,
-            worker: node_worker_name(self.node),
-            slots,
-            start: may_start && !kinds.contains(mvm_job_core::KIND),
-            labels,
-            kinds,
-        }
+        let offer = self.offer.get();
+        let start = may_start && !offer.kinds.contains(mvm_job_core::KIND);
+        offer.claim(self.node, slots, self.lease, start)
     }
 
     async fn propose(&self, request: &RequestId, change: Change) -> Result<Effect, Failure> {

@@ -21,9 +21,10 @@ use std::{
 use futures_util::FutureExt as _;
 use mvm_exec::{DiskPriority, Isolation, Job, Outcome, Priority, Spec, Stream};
 use mvm_job_core::{
-    Machines,
+    Machines, may_be_violation,
     order::{
-        Attempt, ENDING_FILE, Ending, INPUTS, KEPT_FILE, ORDER_FILE, Order, STARTED_PIPE, WIND_UP,
+        Attempt, ENDING_FILE, Ending, INPUTS, KEPT_FILE, OMISSION_FILE, ORDER_FILE, Order,
+        PROCEED_FILE, STARTED_PIPE, WIND_UP,
     },
     retention,
 };
@@ -33,7 +34,7 @@ use serde_json::json;
 use tokio::{io::AsyncReadExt as _, net::unix::pipe, sync::Notify};
 
 pub(super) use self::preparation::Preparation;
-use super::{inputs::KEPT_FIELD, process::OUTPUT_LIMITS, work::Event};
+use super::{inputs::OMISSION_FIELD, process::OUTPUT_LIMITS, work::Event};
 
 /// In the data directory: the disks and orders of running jobs.
 const RUNNING: &str = "running";
@@ -211,6 +212,7 @@ impl MachineHost {
             job: Job::start(isolation, spec).map_err(io::Error::other)?,
             host: Arc::clone(self),
             folder,
+            is_shard: order.attempt.is_some_and(|it| it.job.shard.is_some()),
             is_lost: false,
         })
     }
@@ -234,11 +236,19 @@ pub(super) struct Runner {
     host: Arc<MachineHost>,
     folder: Folder,
     started: pipe::Receiver,
+    is_shard: bool,
     /// Set once the reason is in the output, since a report of a lost attempt has none.
     is_lost: bool,
 }
 
 impl Runner {
+    pub(super) fn proceed(&mut self) {
+        if let Err(error) = fs::write(self.folder.0.join(PROCEED_FILE), "") {
+            tracing::warn!(%error, "could not tell a deployment's runner to proceed");
+            self.is_lost = true;
+        }
+    }
+
     /// Waits for the next event. Cancel safe.
     pub(super) async fn next_event(&mut self) -> Event {
         while !self.is_lost {
@@ -272,11 +282,16 @@ impl Runner {
                 let mut result = json!({ "exit_code": 0, "commit": commit });
                 let kept = fs::read_to_string(self.folder.0.join(KEPT_FILE)).unwrap_or_default();
                 if let Ok(count) = kept.trim().parse::<u64>() {
-                    result[KEPT_FIELD] = count.into();
+                    result[mvm_job_core::KEPT_FIELD] = count.into();
+                    if let Ok(why) = fs::read_to_string(self.folder.0.join(OMISSION_FILE)) {
+                        result[OMISSION_FIELD] = why.into();
+                    }
                 }
                 Report::Succeeded { result }
             }
-            Ending::Failed(reason) => Report::failed(&reason, false),
+            Ending::Failed(reason) => {
+                Report::failed(&reason, self.is_shard && may_be_violation(&reason))
+            }
             Ending::Invalid(reason) => Report::failed(&reason, true),
             Ending::TimedOut => Report::TimedOut,
             Ending::Lost(reason) => {
@@ -305,5 +320,41 @@ impl Drop for Folder {
     fn drop(&mut self) {
         // The worker's next start tries again.
         let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mvm_queue_core::{FencingToken, JobId, JobSpec};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_violation_of_a_shard_is_permanent() {
+        let folder = tempfile::tempdir().unwrap();
+        let machines = serde_json::from_value(json!({ "registries": ["docker.io"] })).unwrap();
+        let host = Arc::new(MachineHost::new(
+            machines,
+            &prepare_machines(folder.path()).unwrap(),
+        ));
+        let shard = json!({ "index": 1, "count": 2 });
+        for (shard, error, is_permanent) in [
+            (&shard, "exit code 1", true),
+            (&shard, "exit code 3", false),
+            (&json!(null), "exit code 1", false),
+        ] {
+            let payload = json!({ "image": "alpine", "command": ["true"], "shard": shard });
+            let spec = JobSpec::new(mvm_job_core::KIND, payload);
+            let attempt =
+                Attempt::new(&host.settings, &JobId("J".into()), FencingToken(1), &spec).unwrap();
+            let isolation = Isolation::untried("/bin/true");
+            let mut runner = host.start(&isolation, Some(attempt), Vec::new()).unwrap();
+            let ending = json!(Ending::Failed(error.into())).to_string();
+            fs::write(runner.folder.0.join(ENDING_FILE), ending).unwrap();
+            let Event::Ended(report) = runner.conclude(&Outcome::Exited(0)) else {
+                panic!("there is no report");
+            };
+            assert_eq!(report, Report::failed(error, is_permanent));
+        }
     }
 }

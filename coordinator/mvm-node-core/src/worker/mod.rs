@@ -21,7 +21,6 @@ mod inputs;
 mod local;
 mod log;
 mod machine;
-mod outputs;
 mod process;
 mod queue;
 mod settings;
@@ -55,11 +54,9 @@ use self::{attempt::AttemptRunner, control::Order, host::Host, machine::MachineH
 pub(crate) use self::{
     attempt::update_until_decided,
     control::Control,
-    inputs::KEPT_FIELD,
     local::{LocalQueue, log_change, until_ready},
     log::FIRST_BYTES,
     machine::prepare_machines,
-    outputs::Outputs,
     process::{PROCESS_KIND, Process},
     settings::Offer,
 };
@@ -68,6 +65,7 @@ pub use self::{
     machine::run_locally,
     queue::{ArtifactTransfer, Assignment, Directive, Failure, Queue, Update},
 };
+pub(crate) use crate::artifacts::outputs::Outputs;
 use crate::{
     id::{self, IdMaker},
     metrics::WorkerMetrics,
@@ -158,11 +156,19 @@ impl Worker {
         self.control.busy()
     }
 
-    /// Lets jobs continue for `grace`, then makes [`Worker::run`] release them.
+    /// Lets jobs continue for `grace`, then makes [`Worker::run`] release them. A deployment
+    /// that has begun runs to its end.
     ///
     /// Returns once `run` has had time for that. Remaining jobs become free when their leases end.
     pub async fn stop(&self, grace: Duration) {
         self.control.stop(grace).await;
+        self.control.deployments_ended().await;
+        tokio::time::sleep(GIVE_BACK_TIMEOUT).await;
+    }
+
+    /// Does as [`Worker::stop`], but waits for no job, not even for a deployment.
+    pub async fn stop_now(&self) {
+        self.control.stop(Duration::ZERO).await;
         tokio::time::sleep(GIVE_BACK_TIMEOUT).await;
     }
 

@@ -1,7 +1,7 @@
 //! A worker's interface to the job queue. It is implemented for a node's own store
 //! ([`super::local`]) and for a client of a cluster.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use mvm_queue_core::{
@@ -15,7 +15,7 @@ use super::InputSource;
 /// A change is repeated under the same `request` until it is decided, and must then be applied
 /// once. Any future may be dropped.
 pub trait Queue: Send + Sync + 'static {
-    /// Returns the time that a claim lasts without a renewal.
+    /// Returns the time that a claim lasts without a renewal, unless the claim states it.
     fn lease(&self) -> Duration;
 
     /// The members of the cluster as `HOST:PORT`; known once [`Queue::ready`] has returned.
@@ -81,6 +81,15 @@ pub trait Queue: Send + Sync + 'static {
         None
     }
 
+    /// Returns the upload of an attempt's long output in `folder`, unless that is on a node.
+    fn output<'a>(
+        &'a self,
+        _claim: &'a RawClaim,
+        _folder: PathBuf,
+    ) -> Option<ArtifactTransfer<'a>> {
+        None
+    }
+
     /// Returns the access to the artifacts of other jobs. Without it, a job with inputs fails.
     fn inputs(&self) -> Option<Arc<dyn InputSource>> {
         None
@@ -99,7 +108,7 @@ pub struct Assignment {
     pub is_started: bool,
 }
 
-/// Artifacts that must be sent to a node.
+/// Files that must be sent to a node.
 pub struct ArtifactTransfer<'a> {
     /// Their location until then, for readers of the log.
     pub location: String,

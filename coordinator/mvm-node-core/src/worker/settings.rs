@@ -1,18 +1,23 @@
 //! The settings of a node's worker that a reload changes. Running jobs keep those of their start.
 
-use std::{collections::BTreeSet, path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
 use mvm_job_core::Machines;
-use mvm_queue_core::JobSpec;
+use mvm_queue_core::{Change, JobSpec, Query, node_worker_name};
 
 use super::{Worker, kinds, machine::MachineHost};
-use crate::config::Config;
+use crate::{
+    config::Config,
+    repository::{admits, confinement},
+};
 
 /// The jobs that a node claims.
 #[derive(Clone, Debug)]
 pub(crate) struct Offer {
     pub(crate) labels: BTreeSet<String>,
     pub(crate) kinds: BTreeSet<String>,
+    /// See [`confinement`].
+    pub(crate) confined_to: BTreeSet<BTreeSet<String>>,
 }
 
 impl Default for Offer {
@@ -20,20 +25,48 @@ impl Default for Offer {
         Self {
             labels: BTreeSet::new(),
             kinds: kinds(None),
+            confined_to: BTreeSet::new(),
         }
     }
 }
 
 impl Offer {
     pub(crate) fn of(config: &Config) -> Self {
+        let labels = config.labels.iter().cloned().collect();
         Self {
-            labels: config.labels.iter().cloned().collect(),
+            confined_to: confinement(&config.repositories, &labels),
+            labels,
             kinds: kinds(config.machines.as_ref()),
         }
     }
 
     pub(super) fn covers(&self, job: &JobSpec) -> bool {
-        self.kinds.contains(&job.kind) && job.labels.is_subset(&self.labels)
+        self.kinds.contains(&job.kind)
+            && job.labels.is_subset(&self.labels)
+            && admits(&self.confined_to, &job.labels)
+    }
+
+    /// Returns the query that counts its ready jobs.
+    pub(crate) fn ready(self) -> Query {
+        Query::Ready {
+            labels: self.labels,
+            kinds: self.kinds,
+            confined_to: Vec::from_iter(self.confined_to),
+        }
+    }
+
+    /// Returns the claim of a node's own worker.
+    pub(crate) fn claim(self, node: u64, slots: u32, lease: Duration, start: bool) -> Change {
+        Change::Claim {
+            node,
+            worker: node_worker_name(node),
+            slots,
+            start,
+            labels: self.labels,
+            kinds: self.kinds,
+            lease_ms: lease.as_millis().try_into().ok(),
+            confined_to: Vec::from_iter(self.confined_to),
+        }
     }
 }
 

@@ -65,8 +65,9 @@ impl Work {
                 Ok(Self::Fetch(Fetch::begin(job).map_err(misunderstood)?))
             }
             (mvm_job_core::KIND, Some(machines)) => {
-                let attempt = Attempt::new(&machines.settings, &claim.job, claim.token, job)
+                let mut attempt = Attempt::new(&machines.settings, &claim.job, claim.token, job)
                     .map_err(misunderstood)?;
+                attempt.awaits_start = claim.is_deployment;
                 if !attempt.job.inputs.is_empty() {
                     let (machines, isolation) = (Arc::clone(machines), host.isolation.clone());
                     return Preparation::begin(machines, isolation, attempt, queue)
@@ -110,6 +111,13 @@ impl Work {
                 },
                 Self::Abandoned => Event::Ended(Report::Cancelled),
             };
+        }
+    }
+
+    /// Lets a command run that awaits its start.
+    pub(super) fn proceed(&mut self) {
+        if let Self::Machine(runner) = self {
+            runner.proceed();
         }
     }
 

@@ -59,22 +59,27 @@ pub(super) async fn worker(arguments: WorkerArgs) -> CommandResult<ExitCode> {
     }
     let contact = Arc::new(ClusterContact::new(client, offer, worker.clone()));
     let queue = Arc::new(RemoteQueue::new(Arc::clone(&contact), data_dir));
+    let mut outcome = Ok(ExitCode::SUCCESS);
+    let refused = async {
+        outcome = Err(credentials.stay_connected(&contact).await.into());
+        worker.stop(Duration::ZERO).await;
+    };
     let stop = async {
         signals.next().await;
         tracing::info!(jobs = worker.busy(), "worker stopping");
         tokio::select! {
-            () = worker.stop(arguments.stop_grace) => return,
-            () = signals.next() => {}
+                    () = worker.stop(arguments.stop_grace) => return,
+                    () = signals.next() => {}
         }
-        worker.stop(Duration::ZERO).await;
+        worker.stop_now().await;
     };
     // Dropping the worker's run ends its jobs.
     tokio::select! {
-        fatal = credentials.stay_connected(&contact) => return Err(fatal.into()),
-        () = worker.run(queue) => {}
-        () = stop => {}
+            () = refused => {}
+            () = worker.run(queue) => {}
+            () = stop => {}
     }
-    Ok(ExitCode::SUCCESS)
+    outcome
 }
 
 fn offer(arguments: &WorkerArgs, machines: Option<&Machines>) -> Result<Offer, InputError> {

@@ -89,10 +89,11 @@ impl Queue for RemoteQueue {
                 .contact
                 .client()
                 .repeating(&request.0)
-                .claim(&offer)
+                .take(&offer, false)
                 .await;
-            let claims = claimed.map_err(|error| failure(&error))?.into_iter();
-            Ok(claims.map(accept).collect())
+            let leased = claimed.map_err(|error| failure(&error))?;
+            let claims = leased.response.claims.into_iter();
+            Ok(claims.map(|it| accept(it, leased.lease_ms)).collect())
         })
     }
 
@@ -162,22 +163,14 @@ impl Queue for RemoteQueue {
             if !self.contact.learn_members().await {
                 return Err(Failure::Unavailable);
             }
-            let both = async {
-                match is_started {
-                    true => {
-                        client
-                            .finish_and_start_next(job, *token, &report, &offer)
-                            .await
-                    }
-                    false => client.finish_and_claim(job, *token, &report, &offer).await,
-                }
-            };
-            let Some((ended, mut claims)) = self.try_newer_route(both).await? else {
+            let both = client.finish_and_take(job, *token, &report, &offer, is_started);
+            let Some(leased) = self.try_newer_route(both).await? else {
                 let finishing = self.update(request, job, *token, Update::Finish(report));
                 return finishing.await.map(|_| None);
             };
+            let mut ended = leased.response;
             tracing::info!(job = job.0, attempt = token.0, state = %ended.state, "attempt ended");
-            let next = claims.pop().map(accept);
+            let next = ended.claims.pop().map(|it| accept(it, leased.lease_ms));
             Ok(next.map(|claim| Assignment { claim, is_started }))
         })
     }
@@ -201,6 +194,16 @@ impl Queue for RemoteQueue {
         Some(ArtifactTransfer { location, upload })
     }
 
+    fn output<'a>(&'a self, claim: &'a RawClaim, folder: PathBuf) -> Option<ArtifactTransfer<'a>> {
+        let RawClaim { job, token, .. } = claim;
+        let location = self.long_output(job, *token, "");
+        let upload = Box::pin(async move {
+            let client = self.contact.client().giving_each(UPLOAD_TIMEOUT);
+            client.upload_files(job, *token, "output", &folder).await
+        });
+        Some(ArtifactTransfer { location, upload })
+    }
+
     fn inputs(&self) -> Option<Arc<dyn InputSource>> {
         Some(self.contact.clone())
     }
@@ -211,13 +214,16 @@ impl Queue for RemoteQueue {
     }
 }
 
-fn accept(claimed: Claimed) -> RawClaim {
+fn accept(claimed: Claimed, lease_ms: Option<u64>) -> RawClaim {
     tracing::info!(job = claimed.id.0, attempt = claimed.token.0, "job claimed");
     RawClaim {
         job: claimed.id,
         token: claimed.token,
         submitted_on: claimed.submitted_on,
+        // A cluster that stores leases also has the rules for deployments.
+        is_deployment: lease_ms.is_some() && mvm_queue_core::is_deployment(&claimed.spec),
         spec: claimed.spec.into(),
+        lease_ms,
     }
 }
 

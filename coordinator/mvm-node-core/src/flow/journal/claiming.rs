@@ -12,15 +12,13 @@ use crate::{
     consensus::{Barrier, Reading},
     flow::payload::Payload,
     store::{Deadline, Store},
+    worker::Offer,
 };
 
 impl<S: Store> FlowJournal<S> {
     /// Whether this node's replica has a workflow for it, and how far the replica had come.
     pub(super) async fn is_ready(&self) -> (bool, u64) {
-        let query = Query::Ready {
-            labels: self.control.offer.get().labels,
-            kinds: kinds(),
-        };
+        let query = self.workflows().ready();
         let reading = self
             .store
             .read(Barrier::Local, query, Deadline::starting_now());
@@ -36,15 +34,15 @@ impl<S: Store> FlowJournal<S> {
 
     /// Asks for work.
     pub(super) fn offer(&self, slots: usize) -> Change {
-        Change::Claim {
-            node: self.node,
-            worker: mvm_queue_core::node_worker_name(self.node),
-            slots: u32::try_from(slots)
-                .unwrap_or(u32::MAX)
-                .min(mvm_queue_core::SLOTS_MAX),
-            labels: self.control.offer.get().labels,
+        let slots = u32::try_from(slots).unwrap_or(u32::MAX);
+        let slots = slots.min(mvm_queue_core::SLOTS_MAX);
+        self.workflows().claim(self.node, slots, self.lease, false)
+    }
+
+    fn workflows(&self) -> Offer {
+        Offer {
             kinds: kinds(),
-            start: false,
+            ..self.control.offer.get()
         }
     }
 

@@ -6,7 +6,8 @@ use serde_json::json;
 
 use super::*;
 use crate::{
-    store::Outage,
+    consensus::Unavailable,
+    store::{MemoryStore, Outage},
     worker::{
         PROCESS_KIND,
         tests::{job, queue, store},
@@ -29,13 +30,7 @@ async fn end_with(output: &[String], outage: Outage, within: Option<Duration>) -
     let store = store(PROCESS_KIND, json!({}));
     let (queue, token) = (queue(&store), FencingToken(1));
     let claims = queue.claim(&RequestId("claim".into()), 1).await.unwrap();
-    let runner = AttemptRunner {
-        queue,
-        host: mvm_exec::Isolation::untried("/no/such/program").into(),
-        outputs: Arc::clone(&outputs),
-        control: Arc::new(Control::new(1)),
-        lost: AtomicBool::new(false),
-    };
+    let runner = runner(queue, Arc::clone(&outputs));
     let began = Instant::now();
     let mut attempt = JobAttempt::new(&runner, &claims[0], began);
     attempt.output = Some(outputs.begin(&job(), token).unwrap());
@@ -111,13 +106,7 @@ async fn slow_artifacts_keep_the_lease_until_the_time_limit_a_cancellation_or_a_
     let store = store(PROCESS_KIND, json!({}));
     let queue = queue(&store);
     let claims = queue.claim(&RequestId("claim".into()), 1).await.unwrap();
-    let runner = AttemptRunner {
-        queue,
-        host: mvm_exec::Isolation::untried("/no/such/program").into(),
-        outputs: Arc::default(),
-        control: Arc::new(Control::new(1)),
-        lost: AtomicBool::new(false),
-    };
+    let runner = runner(queue, Arc::default());
     let mut attempt = JobAttempt::new(&runner, &claims[0], Instant::now());
     let mut check = async |reason: &str, seconds: std::ops::Range<u64>| {
         let began = Instant::now();
@@ -139,4 +128,99 @@ async fn slow_artifacts_keep_the_lease_until_the_time_limit_a_cancellation_or_a_
     check("the job is being cancelled", 60..66).await;
     runner.control.stop(Duration::ZERO).await;
     check("the worker is stopping", 2..3).await;
+}
+
+/// Runs `test` on a claimed job that fetches from a silent server.
+async fn with_claim(test: impl AsyncFnOnce(&MemoryStore, &AttemptRunner, RawClaim)) {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", silent.local_addr().unwrap());
+    let store = store(mvm_queue_core::FETCH_KIND, json!({ "url": url }));
+    let runner = runner(queue(&store), Arc::default());
+    let request = RequestId("claim".into());
+    let mut claims = runner.queue.claim(&request, 1).await.unwrap();
+    test(&store, &runner, claims.remove(0)).await;
+}
+
+fn runner(queue: Arc<dyn Queue>, outputs: Arc<Outputs>) -> AttemptRunner {
+    AttemptRunner {
+        queue,
+        host: mvm_exec::Isolation::untried("/no/such/program").into(),
+        outputs,
+        control: Arc::new(Control::new(1)),
+        lost: AtomicBool::new(false),
+    }
+}
+
+const DOWN: Option<Outage> = Some(Outage::Unavailable(Unavailable::NoLeader));
+
+/// Ends the store's outage after ten minutes, and returns the result of `step`.
+async fn through_outage<T>(store: &MemoryStore, step: impl Future<Output = T>) -> T {
+    let recovery = tokio::time::sleep(600 * SECOND).map(|()| store.set_outage(None));
+    tokio::join!(step, recovery).0
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_keeps_to_the_lease_of_its_claim() {
+    with_claim(async |store, runner, mut claim| {
+        assert_eq!(claim.lease_ms.replace(3_000), Some(15_000));
+        store.set_outage(DOWN);
+        let began = Instant::now();
+        runner.run_slot(claim, began).await;
+        assert_eq!(began.elapsed().as_secs(), 3);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deployment_gives_up_only_a_start_that_surely_failed() {
+    with_claim(async |store, runner, claim| {
+        for (outage, expected) in [
+            (DOWN, Err(LeaseLost)),
+            (Some(Outage::AnswersLost), Ok(Directive::Continue)),
+        ] {
+            let mut attempt = JobAttempt::new(runner, &claim, Instant::now());
+            store.set_outage(outage);
+            assert_eq!(
+                through_outage(store, attempt.start_deployment()).await,
+                expected
+            );
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_begun_deployment_outlasts_its_lease_and_delays_a_stop() {
+    with_claim(async |store, runner, mut claim| {
+        claim.lease_ms = Some(300);
+        let mut attempt = JobAttempt::new(runner, &claim, Instant::now());
+        attempt.start_deployment().await.unwrap();
+        attempt.is_started = true;
+        store.set_outage(DOWN);
+        runner.control.stop(Duration::ZERO).await;
+        let work = Work::begin(&runner.host, &*runner.queue, &claim).unwrap();
+        let running = tokio::time::timeout(3 * SECOND, attempt.supervise(work));
+        assert!(running.await.is_err());
+        assert_eq!(runner.control.deployments_ended().now_or_never(), None);
+        drop(attempt);
+        runner.control.deployments_ended().await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deployment_delivers_its_log_and_report_after_any_outage() {
+    with_claim(async |store, runner, claim| {
+        let mut attempt = JobAttempt::new(runner, &claim, Instant::now());
+        attempt.start_deployment().await.unwrap();
+        attempt.report_by = Some(Instant::now() + SECOND);
+        attempt.record_output(Stdout, b"unlocked");
+        store.set_outage(DOWN);
+        let report = Report::Succeeded { result: json!({}) };
+        through_outage(store, attempt.deliver(report))
+            .await
+            .unwrap();
+        assert!(attempt.upload.is_done());
+    })
+    .await;
 }
