@@ -133,7 +133,7 @@ pub struct Repository {
     /// The forge's home page, without a final slash.
     pub forge_url: String,
     /// The root of the forge's API, without a final slash.
-    api_url: String,
+    pub api_url: String,
     /// Zero if the forge is not polled.
     pub poll_interval: Duration,
     /// `OWNER/NAME`, with subgroups on GitLab.
@@ -321,14 +321,6 @@ impl Repository {
         }
     }
 
-    /// Returns the labels of each job, for branches and for forks.
-    pub fn label_sets(&self) -> impl Iterator<Item = BTreeSet<String>> {
-        self.policy
-            .jobs
-            .iter()
-            .flat_map(|job| [false, true].map(|fork| job.labels(fork)))
-    }
-
     /// Returns false if the push has no jobs, whatever its commit contains.
     pub fn may_have_jobs(&self, push: &Push) -> bool {
         let reference = Ref::of(push);
@@ -377,6 +369,17 @@ pub fn confinement(
         repositories.iter().flat_map(|it| &it.policy.untrusted),
         labels,
     )
+}
+
+/// Returns whether one of the hosts may run a job. While no host is known, a job without labels
+/// counts as having one.
+pub fn has_host(
+    repositories: &[Repository],
+    hosts: &BTreeSet<BTreeSet<String>>,
+    labels: &BTreeSet<String>,
+) -> bool {
+    let takes = |host| labels.is_subset(host) && admits(&confinement(repositories, host), labels);
+    labels.is_empty() && hosts.is_empty() || hosts.iter().any(takes)
 }
 
 /// The error names the key and not the file, in whose place the secret itself may have been

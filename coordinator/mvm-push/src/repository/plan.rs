@@ -143,7 +143,7 @@ impl PlannedJob {
     }
 
     /// Returns its needs, and those of each needed job for which `follows` is true.
-    pub fn needs_through(
+    pub(crate) fn needs_through(
         &self,
         plan: &[Self],
         follows: impl Fn(&Self) -> bool,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{FILE, Node, PAGE, job, names, push_id, repositories};
-use crate::repository::{JobsFile, PlannedJob, Push, admits, confinement};
+use crate::repository::{JobsFile, PlannedJob, Push, has_host};
 
 const GUIDE: &str = include_str!("../../../../../docs/guides/run-jobs-for-pushes.md");
 const DEPLOY: &str = include_str!("../../../../../docs/guides/deploy.md");
@@ -17,8 +17,11 @@ fn set(words: &str) -> BTreeSet<String> {
 }
 
 fn takes(node: &Node, worker: &str, job: &BTreeSet<String>) -> bool {
-    let confined = confinement(std::slice::from_ref(&node.repository), &set(worker));
-    job.is_subset(&set(worker)) && admits(&confined, job)
+    has_host(
+        std::slice::from_ref(&node.repository),
+        &[set(worker)].into(),
+        job,
+    )
 }
 
 fn labels(job: &PlannedJob) -> BTreeSet<String> {
