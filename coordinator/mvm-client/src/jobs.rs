@@ -85,7 +85,7 @@ impl Client {
 
     /// Begins to fetch output that is longer than the log; nothing if none is on the node's disk.
     ///
-    /// [`Client::only`] must choose the node on which the attempt ran.
+    /// [`Client::only`] must choose the node on which the attempt ran, if it ran on a member.
     ///
     /// # Errors
     ///
@@ -148,6 +148,15 @@ impl Client {
     async fn send_rerun(&self, job: &JobId, body: Rerun) -> Result<Changed, ClientError> {
         let segments = ["api", "v1", "jobs", &job.0, "rerun"];
         Ok(self.write(&segments, Some(&body)).await?.1)
+    }
+
+    /// Lets a held deployment start, or frees the target of one whose outcome is unknown.
+    ///
+    /// # Errors
+    ///
+    /// See [`ClientError`]; it is refused with 409 for any other job.
+    pub async fn release(&self, job: &JobId) -> Result<Changed, ClientError> {
+        self.change(job, "release").await
     }
 
     /// Deletes a job with its attempts, output and artifacts.

@@ -34,6 +34,18 @@ impl Client {
         attempt: FencingToken,
         folder: &Path,
     ) -> io::Result<()> {
+        self.upload_files(job, attempt, "artifacts", folder).await
+    }
+
+    /// The same for the route `artifacts` or `output`. Only for the command `mvm-ci`.
+    #[doc(hidden)]
+    pub async fn upload_files(
+        &self,
+        job: &JobId,
+        attempt: FencingToken,
+        route: &str,
+        folder: &Path,
+    ) -> io::Result<()> {
         let folder = folder.to_owned();
         let mut reader = spawn_blocking(|| BatchReader::open(folder)).await??;
         if reader.files.is_empty() {
@@ -41,7 +53,7 @@ impl Client {
         }
         let mut last_error = io::Error::other("the node has lost a part of the upload");
         for _ in 0..TRIES_MAX {
-            let error = match self.upload_once(job, attempt, reader.clone()).await {
+            let error = match self.upload_once(job, attempt, route, reader.clone()).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => continue,
                 Err(error) => error.downcast::<ClientError>()?,
@@ -67,6 +79,7 @@ impl Client {
         &self,
         job: &JobId,
         token: FencingToken,
+        route: &str,
         mut reader: BatchReader,
     ) -> io::Result<bool> {
         let mut upload = ArtifactUpload {
@@ -83,7 +96,7 @@ impl Client {
             let call = Call {
                 method: Method::POST,
                 body: Some(serde_json::to_vec(&upload)?),
-                ..Call::get(["api", "v1", "jobs", &job.0, "artifacts"])
+                ..Call::get(["api", "v1", "jobs", &job.0, route])
             };
             let received: ArtifactsReceived = self.read(call).await.map_err(io::Error::other)?;
             if received.complete {

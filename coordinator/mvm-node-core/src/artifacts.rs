@@ -1,8 +1,11 @@
-//! Artifacts are on the disk of one node. Other nodes pass requests on, so clients and workers need
+//! Artifacts and long output are on the disk of one node. Other nodes pass requests on, so clients
+//! and workers need to reach only one node. Other nodes pass requests on, so clients and workers need
 //! to reach only one node.
 
 mod cleanup;
+mod handover;
 mod lookup;
+pub(crate) mod outputs;
 mod uploads;
 
 use std::{
@@ -16,15 +19,20 @@ use std::{
 
 use bytes::Bytes;
 use mvm_api_core::{Artifact, ArtifactUpload};
-use mvm_job_core::order::artifacts_folder;
+use mvm_job_core::{
+    order::{ARTIFACTS, artifacts_folder},
+    retention::used_bytes,
+};
 use mvm_queue_core::{FencingToken, JobId};
 use serde::{Deserialize, Serialize};
 
-use self::uploads::Uploads;
 pub(crate) use self::{
-    cleanup::OUTPUTS,
     lookup::{NodeError, is_remote},
     uploads::{UploadError, relative_path},
+};
+use self::{
+    outputs::{OUTPUTS, Outputs},
+    uploads::Uploads,
 };
 use crate::{
     config::Config,
@@ -43,6 +51,30 @@ pub(crate) struct Artifacts {
     data_dir: Option<PathBuf>,
     pub(crate) peers: Option<Arc<Peers>>,
     uploads: Arc<Uploads>,
+    copying: Arc<handover::Copying>,
+}
+
+/// The kinds of an attempt's files. Each has its own folder and limits.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Kind {
+    Artifacts,
+    Output,
+}
+
+impl Kind {
+    pub(crate) fn part(self, part: Part) -> Part {
+        match self {
+            Self::Artifacts => part,
+            Self::Output => Part::Output(Box::new(part)),
+        }
+    }
+
+    const fn folder(self) -> &'static str {
+        match self {
+            Self::Artifacts => ARTIFACTS,
+            Self::Output => OUTPUTS,
+        }
+    }
 }
 
 /// A request to the node that has the files of an attempt.
@@ -65,6 +97,13 @@ pub(crate) enum Part {
     Upload(ArtifactUpload),
     /// Removes the artifacts and the long output of all attempts.
     RemoveJob,
+    /// The bytes that the node can add before it removes old files, as JSON.
+    Room,
+    /// Copies the files of all jobs to these nodes. Returns a `Result<bool, String>` as JSON:
+    /// whether that is finished.
+    HandOver(Vec<u64>),
+    /// The same for long output. Older nodes refuse it, whereas they would ignore a field.
+    Output(Box<Self>),
 }
 
 #[derive(Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -84,6 +123,7 @@ impl Artifacts {
             node: config.node_id,
             data_dir: Some(config.data_dir.clone()),
             peers: Some(peers),
+            copying: Arc::default(),
             uploads: Arc::new(Uploads::new(&config.data_dir, limits)),
         }
     }
@@ -94,9 +134,14 @@ impl Artifacts {
     }
 
     pub(crate) async fn ask(&self, node: u64, request: Request) -> io::Result<Bytes> {
-        let Some(peers) = self.peers.as_ref().filter(|_| node != self.node) else {
-            return self.answer(request).await;
-        };
+        match self.peers.is_some() && node != self.node {
+            true => self.ask_peer(node, request).await,
+            false => self.answer(request).await,
+        }
+    }
+
+    async fn ask_peer(&self, node: u64, request: Request) -> io::Result<Bytes> {
+        let peers = self.peers.as_ref().ok_or(io::ErrorKind::NotConnected)?;
         let body = serde_json::to_vec(&mvm_queue_core::Versioned::new(request))?;
         match peers
             .raw(
@@ -118,10 +163,18 @@ impl Artifacts {
         &self,
         Request { job, attempt, part }: Request,
     ) -> io::Result<Bytes> {
-        let folder = self
-            .data_dir
-            .as_ref()
-            .and_then(|data_dir| artifacts_folder(data_dir, &job, attempt));
+        let (kind, part) = match part {
+            Part::HandOver(heirs) => {
+                let result = self.continue_copying(&heirs).await;
+                return Ok(serde_json::to_vec(&result.map_err(|it| it.to_string()))?.into());
+            }
+            Part::Output(part) => (Kind::Output, *part),
+            part => (Kind::Artifacts, part),
+        };
+        let folder = self.data_dir.as_ref().and_then(|data_dir| match kind {
+            Kind::Artifacts => artifacts_folder(data_dir, &job, attempt),
+            Kind::Output => Outputs::new(data_dir).of_attempt(&job, attempt),
+        });
         let (data_dir, uploads) = (self.data_dir.clone(), Arc::clone(&self.uploads));
         let reading = move || {
             let root = folder
@@ -144,11 +197,22 @@ impl Artifacts {
                         .map(|file| file.len()),
                 )?),
                 Part::Upload(upload) => Ok(serde_json::to_vec(&match folder {
-                    Some(folder) => uploads.receive(&folder, &upload),
+                    Some(folder) => uploads.receive(kind, &folder, &upload),
                     None => Err(UploadError::Invalid(
                         "this job cannot have artifacts".into(),
                     )),
                 })?),
+                Part::Room => {
+                    let total = match kind {
+                        Kind::Artifacts => {
+                            u64::from(uploads.limits.get().artifacts_total_mib) << 20
+                        }
+                        Kind::Output => outputs::TOTAL_BYTES_MAX,
+                    };
+                    let used = data_dir.map_or(total, |it| used_bytes(&it.join(kind.folder())));
+                    Ok(serde_json::to_vec(&total.saturating_sub(used))?)
+                }
+                Part::HandOver(_) | Part::Output(_) => Err(io::ErrorKind::InvalidInput.into()),
                 Part::RemoveJob => data_dir
                     .map_or(Ok(()), |data_dir| cleanup::remove(&data_dir, &job))
                     .map(|()| Vec::new()),

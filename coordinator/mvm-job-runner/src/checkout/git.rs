@@ -13,6 +13,9 @@ use crate::sandbox::SandboxError::{self, Host, Invalid};
 /// quickly if another host may retry; later attempts wait for the forge to restart.
 const FIRST_PAUSES: &[u64] = &[1, 5];
 const LATER_PAUSES: &[u64] = &[5, 15, 40, 60];
+/// The pauses while a server lacks a commit that its forge has announced. Replicas lag by seconds.
+const LAG_PAUSES: &[u64] = &[1, 2, 4, 8, 15, 30];
+const LACKS: &str = "has no branch, tag or full commit id";
 /// Git has one exit code for all failures. These parts of its messages mean that the revision is
 /// missing.
 const NO_REVISION: [&str; 4] = [
@@ -69,7 +72,13 @@ impl Repository<'_> {
             (false, true) => arguments.extend(["--update-shallow", "--no-tags"]),
             (false, false) => arguments.extend(["--depth=1", "--no-tags"]),
         }
-        self.request(&arguments, revision).await.map(drop)
+        let job = &self.attempt.job;
+        let is_announced = job.revision.as_deref() == Some(revision)
+            && (job.branch.is_some() || job.tag.is_some() || job.fork);
+        let pauses = if is_announced { LAG_PAUSES } else { &[] };
+        until_present(pauses, || self.request(&arguments, revision))
+            .await
+            .map(drop)
     }
 
     /// Runs a command for a revision of the origin, and returns its output. Waits for a server that
@@ -94,7 +103,7 @@ impl Repository<'_> {
         self.request_once(arguments, revision).await
     }
 
-    async fn request_once(
+    pub(super) async fn request_once(
         &self,
         arguments: &[&str],
         revision: &str,
@@ -139,10 +148,7 @@ impl Repository<'_> {
         if output.status.success() {
             Ok(text(&output.stdout))
         } else if has_any(&NO_REVISION) {
-            Err(Invalid(format!(
-                "{url} has no branch, tag or full commit id {}",
-                quoted(revision)
-            )))
+            Err(Invalid(format!("{url} {LACKS} {}", quoted(revision))))
         } else if has_any(&NO_ACCESS) || stderr.contains(NOT_FOUND) && !is_configured {
             Err(Invalid(format!(
                 "{url} does not exist, or this host has no valid token for it in a [[repository]] or [[machines.source]]: {stderr}"
@@ -193,6 +199,21 @@ impl Repository<'_> {
     }
 }
 
+/// Repeats a request after each pause, while the server lacks its revision.
+async fn until_present<F: Future<Output = Result<String, SandboxError>>>(
+    pauses: &[u64],
+    mut request: impl FnMut() -> F,
+) -> F::Output {
+    for pause in pauses {
+        match request().await {
+            Err(Invalid(why)) if why.contains(LACKS) => tracing::warn!("{why}; waiting for it"),
+            other => return other,
+        }
+        tokio::time::sleep(Duration::from_secs(*pause)).await;
+    }
+    request().await
+}
+
 fn failure(message: String) -> SandboxError {
     if UNUSABLE.iter().any(|part| message.contains(part)) {
         Invalid(message)
@@ -213,4 +234,18 @@ pub(super) fn git_spawn_error(error: io::Error) -> SandboxError {
     Host(format!(
         "could not run git, which jobs with a repository need: {error}"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_missing_commit_is_awaited_and_not_for_ever() {
+        for (why, failures, expected) in [(LACKS, 2, true), (LACKS, 3, false), ("403", 1, false)] {
+            let mut errors = (0..failures).map(|_| Invalid(why.into()));
+            let request = || std::future::ready(errors.next().map_or(Ok(String::new()), Err));
+            assert_eq!(until_present(&[0, 0], request).await.is_ok(), expected);
+        }
+    }
 }

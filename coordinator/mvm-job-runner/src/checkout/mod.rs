@@ -1,6 +1,7 @@
 //! Checks out a job's commit on the host, so that its machine needs no credentials.
 
 mod git;
+mod lfs;
 mod submodules;
 
 use std::{fs, process::Stdio};
@@ -9,6 +10,7 @@ use mvm_job_core::{Machines, RepositoryUrl, order::Attempt};
 use mvm_text::quoted;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
+pub(crate) use self::lfs::refuse_pointers;
 use self::{
     git::{Repository, git_spawn_error},
     submodules::{Gitlink, SUBMODULES_MAX},
@@ -28,6 +30,8 @@ pub(crate) struct Checkout {
     pub(crate) branch: Option<String>,
     pub(crate) tag: Option<String>,
     pub(crate) cache_scope: CacheScope,
+    /// Whether some LFS files are only pointers.
+    pub(crate) lacks_lfs: bool,
 }
 
 /// The caches that a job may replace. Any job may read those of the default branch.
@@ -42,6 +46,7 @@ pub(crate) enum CacheScope {
 struct Usage {
     bytes: u64,
     submodules: usize,
+    lacks_lfs: bool,
 }
 
 pub(crate) async fn check_out(
@@ -73,11 +78,19 @@ pub(crate) async fn check_out(
         tracing::warn!("submodules are not checked out; the job's `checkout` can ask for them");
     }
     submodules::check_out(&repository, gitlinks, &mut usage).await?;
+    if usage.lacks_lfs && attempt.is_deployment {
+        return Err(Invalid(
+            "LFS files are missing; fix the cause in the log, or list them as lfs.fetchexclude in \
+             .lfsconfig"
+                .into(),
+        ));
+    }
     Ok(Checkout {
         commit,
         branch,
         tag,
         cache_scope,
+        lacks_lfs: usage.lacks_lfs,
     })
 }
 
@@ -102,6 +115,7 @@ impl Repository<'_> {
             .await?;
         let commit = self.succeed(&["rev-parse", "HEAD"]).await?;
         print_status(&format!("checked out {commit} of {}", self.url));
+        self.fetch_lfs(usage).await?;
         Ok((commit, gitlinks))
     }
 

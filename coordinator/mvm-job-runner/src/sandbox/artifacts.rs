@@ -1,5 +1,7 @@
 //! Extracts artifacts from a sandbox. The guest writes the archive, so only regular files with safe
-//! relative paths are accepted.
+//! relative paths are accepted. Links among them become copies.
+
+mod links;
 
 use std::{
     fs::{self, File, Permissions},
@@ -12,30 +14,43 @@ use mvm_disk::Disk;
 use mvm_text::quoted;
 use tar::{Archive, EntryType};
 
+use self::links::{Entry, Tree};
 use super::{Sandbox, SandboxError, host_error};
 
 const ENTRIES_MAX: usize = 10_000;
 const PATH_BYTES_MAX: u64 = 1024;
 const DEPTH_MAX: usize = 32;
 
+/// The number of files, and the reason why others are missing. The reason may become public, so it
+/// has nothing that the guest wrote.
+type Saved = (usize, Option<&'static str>);
+const DROPPED: &str = "a link or a special file was not kept";
+
 impl Sandbox {
-    /// Copies the files that match into the new folder `target`, all or none, and returns their
-    /// number.
+    /// Copies the files that match into the new folder `target`, all or none. The pattern `report`
+    /// need not match.
     pub(crate) async fn save_artifacts(
         &self,
         patterns: &[String],
+        report: Option<&str>,
         target: PathBuf,
         mib_max: u32,
-    ) -> Result<usize, SandboxError> {
+    ) -> Result<Saved, SandboxError> {
         let words = Vec::from_iter(
             ["pack"]
                 .into_iter()
                 .chain(patterns.iter().map(String::as_str)),
         );
-        self.step(&words)
-            .await?
-            .lines()
-            .for_each(|warning| tracing::warn!("{warning}"));
+        let mut omission = None;
+        let report = report.map(|path| format!("\"{}\"", path.trim_start_matches("./")));
+        for warning in self.step(&words).await?.lines() {
+            tracing::warn!("{warning}");
+            match warning.strip_prefix("no file matches the artifact path ") {
+                None => omission = Some(DROPPED),
+                path if path == report.as_deref() => {}
+                Some(_) => omission = Some("a path matched no file"),
+            }
+        }
         let disk = Disk::new(
             self.disk(0).seal().map_err(host_error)?,
             self.lab.scratch_folder(),
@@ -46,18 +61,20 @@ impl Sandbox {
             // It exists if an earlier call has failed.
             let _ = fs::remove_dir_all(&new);
             let size = disk.size_bytes();
-            let count = unpack(DiskReader { disk, offset: 0 }.take(size), &new, mib_max)?;
+            let (count, dropped) =
+                unpack(DiskReader { disk, offset: 0 }.take(size), &new, mib_max)?;
             if count > 0 {
                 fs::create_dir_all(target.with_file_name(""))?;
                 fs::rename(new, target)?;
             }
-            io::Result::Ok(count)
+            io::Result::Ok((count, dropped.or(omission)))
         });
         copying.await.map_err(host_error)?.map_err(host_error)
     }
 }
 
-fn unpack(archive: impl Read, folder: &Path, mib_max: u32) -> io::Result<usize> {
+fn unpack(archive: impl Read, folder: &Path, mib_max: u32) -> io::Result<Saved> {
+    let (mut tree, mut dropped) = (Tree::default(), Vec::new());
     let (mut archive, mut bytes, mut count) = (Archive::new(archive), 0u64, 0);
     let (mut long_name, mut long_link) = (None, None);
     // Raw, because the library would read a long name of any size into memory.
@@ -91,14 +108,24 @@ fn unpack(archive: impl Read, folder: &Path, mib_max: u32) -> io::Result<usize> 
             .or_else(|| entry.link_name_bytes().map(Vec::from));
         let path = folder.join(&name);
         // Patterns may overlap.
-        if kind.is_dir() || path.exists() {
+        if tree.entries.contains_key(&name) {
             continue;
         }
-        if !matches!(kind, EntryType::Regular | EntryType::Link) {
-            tracing::warn!(
-                "the artifact {} is not kept, because it is a link or a special file",
-                quoted(name.display())
-            );
+        let other = match (kind, &link) {
+            (EntryType::Directory, _) => Some(Entry::Folder),
+            (EntryType::Symlink, Some(target)) => Some(Entry::Link(
+                String::from_utf8_lossy(target)
+                    .trim_end_matches('\0')
+                    .into(),
+            )),
+            (EntryType::Regular | EntryType::Link, _) => None,
+            _ => {
+                dropped.push(name);
+                continue;
+            }
+        };
+        if let Some(other) = other {
+            tree.entries.insert(name, other);
             continue;
         }
         fs::create_dir_all(path.with_file_name(""))?;
@@ -109,10 +136,56 @@ fn unpack(archive: impl Read, folder: &Path, mib_max: u32) -> io::Result<usize> 
         if entry.header().mode().is_ok_and(|mode| mode & 0o111 != 0) {
             fs::set_permissions(&path, Permissions::from_mode(0o755))?;
         }
-        File::open(path)?.sync_data()?;
+        File::open(&path)?.sync_data()?;
+        tree.entries
+            .insert(name, Entry::File(path.metadata()?.len()));
         count += 1;
     }
-    Ok(count)
+    let room = (u64::from(mib_max) << 20).saturating_sub(bytes);
+    dropped.extend(copy_links(&tree, folder, &mut count, room)?);
+    for name in &dropped {
+        tracing::warn!(
+            "the artifact {} is not kept: it is a special file, or a link that leaves the \
+             artifacts, loops or exceeds their limits; keep its target too, or pack it with tar",
+            quoted(name.display())
+        );
+    }
+    Ok((count, dropped.first().map(|_| DROPPED)))
+}
+
+/// Copies the targets of links within `room` bytes, and returns the links that are not kept.
+fn copy_links(
+    tree: &Tree,
+    folder: &Path,
+    count: &mut usize,
+    mut room: u64,
+) -> io::Result<Vec<PathBuf>> {
+    let mut dropped = Vec::new();
+    for (name, _) in tree
+        .entries
+        .iter()
+        .filter(|it| matches!(it.1, Entry::Link(_)))
+    {
+        let Some(copies) = tree.copies(name).filter(|copies| {
+            *count + copies.len() <= ENTRIES_MAX
+                && copies.iter().map(|(.., bytes)| bytes).sum::<u64>() <= room
+                && copies.iter().all(|(_, target, _)| {
+                    safe_path(target.as_os_str().as_encoded_bytes()).is_ok()
+                        && !folder.join(target).exists()
+                })
+        }) else {
+            dropped.push(name.clone());
+            continue;
+        };
+        for (source, target, bytes) in copies {
+            let target = folder.join(target);
+            fs::create_dir_all(target.with_file_name(""))?;
+            fs::copy(folder.join(source), &target)?;
+            File::open(target)?.sync_data()?;
+            (*count, room) = (*count + 1, room - bytes);
+        }
+    }
+    Ok(dropped)
 }
 
 /// Validates a path of the archive, which must not escape the folder that it is joined to.
@@ -157,7 +230,7 @@ mod tests {
 
     /// Unpacks entries of a kind, a path and a link target each, beside a file `outside`, which
     /// must stay as it is.
-    fn check(entries: &[(EntryType, &str, &str)]) -> io::Result<usize> {
+    fn check(entries: &[(EntryType, &str, &str)]) -> io::Result<Saved> {
         let mut archive = tar::Builder::new(Vec::new());
         for (kind, path, link) in entries {
             let mut header = tar::Header::new_gnu();
@@ -181,6 +254,31 @@ mod tests {
     }
 
     #[test]
+    fn links_within_the_artifacts_become_copies() {
+        use EntryType::{Directory, Regular, Symlink};
+        let absolute = format!("{}/lib/a.1", mvm_job_core::order::WORKSPACE);
+        for (target, expected) in [
+            ("../lib/a", (3, None)),
+            (&absolute, (3, None)),
+            ("../lib/", (4, None)),
+            ("../../outside", (2, Some(DROPPED))),
+            ("/lib/a", (2, Some(DROPPED))),
+            ("missing", (2, Some(DROPPED))),
+            ("link", (2, Some(DROPPED))),
+            (".", (2, Some(DROPPED))),
+        ] {
+            let entries = [
+                (Directory, "bin", ""),
+                (Symlink, "bin/link", target),
+                (Directory, "lib", ""),
+                (Symlink, "lib/a", "a.1"),
+                (Regular, "lib/a.1", ""),
+            ];
+            assert_eq!(check(&entries).unwrap(), expected, "{target}");
+        }
+    }
+
+    #[test]
     fn a_forged_archive_reaches_no_other_file() {
         use EntryType::{Link, Regular, Symlink};
         for entry in [(Regular, "../other", ""), (Link, "a", "../outside")] {
@@ -198,7 +296,7 @@ mod tests {
                 (Link, "b", "./up/other")
             ])
             .unwrap(),
-            2
+            (2, Some(DROPPED))
         );
         assert!(
             check(&vec![(Regular, "a", ""); ENTRIES_MAX + 1])

@@ -17,15 +17,16 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::Artifacts;
+use super::{
+    Artifacts,
+    outputs::{OUTPUTS, Outputs},
+};
 use crate::{
     consensus::{Barrier, Reading},
     id,
     store::{Deadline, Store},
 };
 
-/// In the data directory: the output that is too long for the store.
-pub(crate) const OUTPUTS: &str = "outputs";
 /// The folders of the data directory that have a subfolder for each job.
 const FOLDERS: [&str; 2] = [ARTIFACTS, OUTPUTS];
 /// A sweep costs one local read for each job that has files.
@@ -58,6 +59,7 @@ impl Artifacts {
                 let _ = timeout(RETENTION_PERIOD, self.uploads.completed.notified()).await;
                 let limits = self.uploads.limits.get();
                 run_blocking(data_dir, move |path| retention::enforce(&limits, path)).await;
+                run_blocking(data_dir, |path| Outputs::new(path).keep_bound()).await;
             }
         };
         tokio::join!(sweeping, trimming);
@@ -93,7 +95,7 @@ async fn sweep<S: Store>(store: &S, data_dir: &Path) -> Option<()> {
     Some(())
 }
 
-fn jobs_with_files(data_dir: &Path) -> Vec<JobId> {
+pub(super) fn jobs_with_files(data_dir: &Path) -> Vec<JobId> {
     let folders = FOLDERS
         .iter()
         .filter_map(|folder| fs::read_dir(data_dir.join(folder)).ok());

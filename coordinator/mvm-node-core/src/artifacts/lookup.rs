@@ -10,7 +10,7 @@ use futures_util::{
 use mvm_queue_core::{Attempt, FencingToken, JobId, node_worker_name};
 use serde::de::DeserializeOwned;
 
-use super::{Artifacts, Part, Request, StoredFile};
+use super::{Artifacts, Kind, Part, Request, StoredFile};
 use crate::store::Store;
 
 /// A node that may have the files is down, or cannot read its disk.
@@ -48,9 +48,10 @@ impl Artifacts {
         store: &S,
         job: &JobId,
         attempt: &Attempt,
+        kind: Kind,
         path: &str,
     ) -> Result<Option<(u64, BoxStream<'static, io::Result<Bytes>>)>, NodeError> {
-        let part = Part::Size(path.to_owned());
+        let part = kind.part(Part::Size(path.to_owned()));
         let found = self.locate(store, job, attempt, part, |bytes: Option<u64>| bytes);
         let Some((node, bytes)) = found.await? else {
             return Ok(None);
@@ -59,7 +60,7 @@ impl Artifacts {
         let attempt = attempt.token;
         let pieces = try_unfold(0, move |offset| {
             let (artifacts, job) = (artifacts.clone(), job.clone());
-            let part = Part::Piece(path.clone(), offset);
+            let part = kind.part(Part::Piece(path.clone(), offset));
             async move {
                 if offset >= bytes {
                     return io::Result::Ok(None);
@@ -86,7 +87,8 @@ impl Artifacts {
     }
 
     /// Returns the first node whose response passes `select`. A remote worker may have sent its
-    /// files to any node, so there are none only if all nodes say so.
+    /// files to any node, so there are none only if all nodes say so. The files of a node's own
+    /// worker are elsewhere only after a handover, so other nodes' errors do not count for them.
     async fn locate<S: Store, T: DeserializeOwned, U>(
         &self,
         store: &S,
@@ -95,10 +97,8 @@ impl Artifacts {
         part: Part,
         select: fn(T) -> Option<U>,
     ) -> Result<Option<(u64, U)>, NodeError> {
-        let nodes = match is_remote(attempt) {
-            true => Vec::from_iter(store.status().await.members.iter().map(|it| it.id)),
-            false => vec![attempt.node],
-        };
+        let nodes = Vec::from_iter(store.status().await.members.iter().map(|it| it.id));
+        let has_home = !is_remote(attempt) && nodes.contains(&attempt.node);
         let mut responses = FuturesUnordered::new();
         for node in nodes {
             let response = self.ask_json(node, job, attempt.token, part.clone());
@@ -109,6 +109,7 @@ impl Artifacts {
             match response.map(select) {
                 Ok(Some(found)) => return Ok(Some((node, found))),
                 Ok(None) => {}
+                Err(_) if has_home && node != attempt.node => {}
                 Err(error) => result = Err(error),
             }
         }

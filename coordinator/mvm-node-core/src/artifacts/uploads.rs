@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use super::Kind;
 use crate::reload::Live;
 
 /// The limit on an attempt's files, and on its folders. The limits on files and paths are those of
@@ -32,6 +33,8 @@ use crate::reload::Live;
 const ENTRIES_MAX: u32 = 10_000;
 const PATH_BYTES_MAX: usize = 1024;
 const DEPTH_MAX: usize = 32;
+/// Two streams of 32 MiB, with the remarks on their gaps.
+const OUTPUT_MIB_MAX: u64 = 65;
 /// Bounds the number of inodes that unfinished uploads take.
 const UPLOADS_MAX: usize = 256;
 /// After this silence, the worker has died or moved to another node.
@@ -85,10 +88,11 @@ impl Uploads {
     /// Stores pieces, and returns whether `target` now has all files. Blocks.
     pub(super) fn receive(
         &self,
+        kind: Kind,
         target: &Path,
         request: &ArtifactUpload,
     ) -> Result<bool, UploadError> {
-        let received = self.store(target, request);
+        let received = self.store(kind, target, request);
         if received != Ok(false) {
             // Its folder is removed after the lock is released.
             let ended = self.open.lock().remove(target);
@@ -103,11 +107,16 @@ impl Uploads {
         open.retain(|_, (_, used)| now.saturating_duration_since(*used) < IDLE_MAX);
     }
 
-    fn store(&self, target: &Path, request: &ArtifactUpload) -> Result<bool, UploadError> {
+    fn store(
+        &self,
+        kind: Kind,
+        target: &Path,
+        request: &ArtifactUpload,
+    ) -> Result<bool, UploadError> {
         if target.exists() {
             return Ok(true);
         }
-        self.check_limits(request)?;
+        self.check_limits(kind, request)?;
         let upload = self.find_or_begin(target, request)?;
         let mut progress = upload.progress.lock();
         // A repetition of this request may have held the lock.
@@ -129,9 +138,16 @@ impl Uploads {
         Ok(true)
     }
 
-    fn check_limits(&self, request: &ArtifactUpload) -> Result<(), UploadError> {
+    fn check_limits(&self, kind: Kind, request: &ArtifactUpload) -> Result<(), UploadError> {
         let mib = self.limits.get().artifacts_mib;
-        if request.bytes > u64::from(mib) << 20 || request.files > ENTRIES_MAX {
+        if kind == Kind::Output {
+            let is_stream = |piece: &ArtifactPiece| matches!(&*piece.path, "stdout" | "stderr");
+            if request.bytes > OUTPUT_MIB_MAX << 20 || !request.pieces.iter().all(is_stream) {
+                return Err(UploadError::Invalid(format!(
+                    "output is the files stdout and stderr, of at most {OUTPUT_MIB_MAX} MiB"
+                )));
+            }
+        } else if request.bytes > u64::from(mib) << 20 || request.files > ENTRIES_MAX {
             return Err(UploadError::TooLarge(format!(
                 "the artifacts exceed {mib} MiB (the node's artifacts_mib) or {ENTRIES_MAX} files"
             )));
@@ -320,7 +336,7 @@ mod tests {
             (("empty", 0, ""), true),
             (("a/b", 0, "late"), true),
         ] {
-            let received = uploads.receive(&target, &request(2, 4, &[piece]));
+            let received = uploads.receive(Kind::Artifacts, &target, &request(2, 4, &[piece]));
             assert_eq!((received, target.exists()), (Ok(is_complete), is_complete));
         }
         assert_eq!(fs::read(target.join("a/b")).unwrap(), b"1234");
@@ -330,7 +346,9 @@ mod tests {
     fn a_refused_upload_leaves_nothing() {
         let (folder, uploads, target) = uploads(0);
         let check = |request: ArtifactUpload, expected: &str| {
-            let error = uploads.receive(&target, &request).unwrap_err();
+            let error = uploads
+                .receive(Kind::Artifacts, &target, &request)
+                .unwrap_err();
             assert!(format!("{error:?}").contains(expected), "{error:?}");
             assert_eq!(crate::artifacts::list(folder.path()).unwrap(), []);
         };
@@ -351,13 +369,17 @@ mod tests {
         let large = request(1, 1 << 20, &[("a", 0, "x")]);
         let lacks_space = |received| matches!(received, Err(UploadError::Disk(_)));
         let (_folder, full, target) = uploads(u32::MAX);
-        assert!(lacks_space(full.receive(&target, &large)));
+        assert!(lacks_space(full.receive(Kind::Artifacts, &target, &large)));
 
         let (_folder, uploads, target) = uploads(0);
         let other = target.with_file_name("2");
-        assert_eq!(uploads.receive(&target, &large), Ok(false));
-        assert!(lacks_space(uploads.receive(&other, &large)));
+        assert_eq!(uploads.receive(Kind::Artifacts, &target, &large), Ok(false));
+        assert!(lacks_space(uploads.receive(
+            Kind::Artifacts,
+            &other,
+            &large
+        )));
         uploads.expire(Instant::now() + IDLE_MAX);
-        assert_eq!(uploads.receive(&other, &large), Ok(false));
+        assert_eq!(uploads.receive(Kind::Artifacts, &other, &large), Ok(false));
     }
 }

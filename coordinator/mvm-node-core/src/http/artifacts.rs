@@ -23,7 +23,7 @@ use super::{
     store_calls::{Named, NamedJob, done, mismatch, number, of_request, propose, read, request_id},
 };
 use crate::{
-    artifacts::{Part, Request, UploadError, is_remote},
+    artifacts::{Kind, Part, Request, UploadError, is_remote},
     consensus::Barrier,
     store::{Deadline, Store},
 };
@@ -32,6 +32,7 @@ use crate::{
 pub(super) const UPLOAD_BYTES_MAX: usize = 1024 * 1024;
 /// Scripts run, but in an origin of their own, which can neither read from the node nor submit forms.
 const SANDBOX: &str = "sandbox allow-scripts";
+const GONE: &str = "expired, or left with a node that was removed or replaced while it was down";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'.')
@@ -53,14 +54,20 @@ pub(super) async fn file<S: Store>(
     Named((job, token, path)): Named<(JobId, String, String)>,
 ) -> Result<Response, Problem> {
     let attempt = attempt(&app, &job, &token).await?;
-    let opening = app.host.artifacts.open(&*app.store, &job, &attempt, &path);
+    let opening = app
+        .host
+        .artifacts
+        .open(&*app.store, &job, &attempt, Kind::Artifacts, &path);
     let found = opening.await.map_err(Problem::artifacts_unavailable)?;
-    let (bytes, pieces) = found.ok_or_else(|| {
-        Problem::not_found(format!(
-            "the attempt has no artifact {}, or it has expired",
+    let Some((bytes, pieces)) = found else {
+        let cause = departure(&app, &attempt)
+            .await
+            .unwrap_or_else(|| format!("it was not kept, {GONE}"));
+        return Err(Problem::not_found(format!(
+            "the attempt has no artifact {}: {cause}",
             quoted(&path)
-        ))
-    })?;
+        )));
+    };
     let headers = [
         (header::CONTENT_TYPE, media_type(&path)),
         (header::CONTENT_SECURITY_POLICY, SANDBOX),
@@ -82,11 +89,21 @@ pub(super) async fn upload<S: Store>(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<ArtifactsReceived>, Problem> {
+    receive(&app, job, Kind::Artifacts, headers, body).await
+}
+
+pub(super) async fn receive<S: Store>(
+    app: &App<S>,
+    job: JobId,
+    kind: Kind,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<ArtifactsReceived>, Problem> {
     let upload: ArtifactUpload = body::json_up_to(&headers, body, UPLOAD_BYTES_MAX).await?;
     let (token, node) = (upload.token, upload.node.unwrap_or(app.node));
     // If the lease ends right after this check, the files still go only to their own attempt.
-    check_lease(&app, &job, token).await?;
-    let (artifacts, part) = (&app.host.artifacts, Part::Upload(upload));
+    check_lease(app, &job, token).await?;
+    let (artifacts, part) = (&app.host.artifacts, kind.part(Part::Upload(upload)));
     let response = artifacts.ask_json(node, &job, token, part).await;
     let stored: Result<bool, UploadError> = response.map_err(Problem::artifacts_unavailable)?;
     let complete = stored.map_err(|error| Problem::upload_failed(node, error))?;
@@ -151,14 +168,32 @@ async fn read_index<S: Store>(
 ) -> Result<Artifacts, Problem> {
     let index = app.host.artifacts.index(&*app.store, job, attempt).await;
     let index = index.map_err(Problem::artifacts_unavailable)?;
+    if index.artifacts.is_empty()
+        && let Some(cause) = departure(app, attempt).await
+    {
+        return Err(Problem::not_found(format!(
+            "no node has artifacts of the attempt: {cause}"
+        )));
+    }
     if index.artifacts.is_empty() && is_remote(attempt) {
         return Err(Problem::not_found(format!(
-            "the remote worker {} has sent no artifacts, or they have expired; any that it could \
+            "the remote worker {} has sent no artifacts, or they {GONE}; any that it could \
              not send are in artifacts/{job}/{} of its own data directory",
             attempt.worker, attempt.token
         )));
     }
     Ok(index)
+}
+
+/// Explains the lack of an attempt's files, if its node is no longer a member.
+pub(super) async fn departure<S: Store>(app: &App<S>, attempt: &Attempt) -> Option<String> {
+    let (node, members) = (attempt.node, app.store.status().await.members);
+    members.iter().all(|member| member.id != node).then(|| {
+        format!(
+            "its node {node} was removed; if that node was down then, copy artifacts/ and \
+             outputs/ from its data directory to a member's, or run the job again"
+        )
+    })
 }
 
 pub(super) fn href(job: &JobId, attempt: FencingToken, path: &str) -> String {
@@ -168,7 +203,11 @@ pub(super) fn href(job: &JobId, attempt: FencingToken, path: &str) -> String {
     )
 }
 
-async fn attempt<S: Store>(app: &App<S>, job: &JobId, token: &str) -> Result<Attempt, Problem> {
+pub(super) async fn attempt<S: Store>(
+    app: &App<S>,
+    job: &JobId,
+    token: &str,
+) -> Result<Attempt, Problem> {
     let token = FencingToken(number("attempt", token)?);
     // An attempt's node never changes, so the local replica will do if it has the attempt.
     for barrier in [Barrier::Local, Barrier::Linearizable] {

@@ -1,35 +1,41 @@
 //! `GET /api/v1/jobs/{id}/attempts/{attempt}/{stream}`: what an attempt wrote, beyond what the log keeps.
 //!
-//! It is on the disk of the node where the attempt ran; others send the client there.
+//! The output of a node's own worker is on that node, and others send the client there. Output that
+//! was uploaded or handed over is passed on, like an artifact.
 
 use std::sync::Arc;
 
 use axum::{
+    Json,
+    body::Body,
     extract::{OriginalUri, State},
-    http::{StatusCode, header},
+    http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
+use mvm_api_core::ArtifactsReceived;
 use mvm_exec::Stream;
-use mvm_queue_core::{Answer, FencingToken, JobId, sql::Part};
+use mvm_queue_core::{Attempt, FencingToken, JobId};
 use tokio::fs::File;
 
 use super::{
-    App,
+    App, artifacts,
     download::download,
-    parts,
     problem::Problem,
-    store_calls::{self, Named, mismatch, number},
+    store_calls::{Named, NamedJob, number},
 };
-use crate::{consensus::Barrier, store::Store};
+use crate::{
+    artifacts::{Kind, is_remote},
+    store::Store,
+};
 
 pub(super) async fn output<S: Store>(
     State(app): State<Arc<App<S>>>,
-    Named((job, attempt, stream)): Named<(String, String, String)>,
+    Named((job, attempt, name)): Named<(String, String, String)>,
     OriginalUri(uri): OriginalUri,
 ) -> Result<Response, Problem> {
     let job = JobId(job);
     let token = FencingToken(number("attempt", &attempt)?);
-    let stream = match stream.as_str() {
+    let stream = match name.as_str() {
         "stdout" => Stream::Stdout,
         "stderr" => Stream::Stderr,
         other => {
@@ -37,49 +43,57 @@ pub(super) async fn output<S: Store>(
                 .hint("use stdout or stderr"));
         }
     };
+    let plain = [(header::CONTENT_TYPE, "application/octet-stream")];
     if let Some(file) = app.host.outputs.open(&job, token, stream) {
-        let plain = [(header::CONTENT_TYPE, "application/octet-stream")];
         let bytes = file.metadata().map_or(0, |metadata| metadata.len());
         let body = download(Box::pin(File::from_std(file)), bytes);
         return Ok((plain, body).into_response());
     }
-    match elsewhere(&app, job, token).await? {
-        Some(address) => {
-            let scheme = if app.host.speaks_tls { "https" } else { "http" };
-            let location = format!("{scheme}://{address}{}", uri.path());
-            Ok((StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]).into_response())
-        }
-        None => Err(Problem::not_found("no output of this attempt is kept on disk")
-            .hint("GET /api/v1/jobs/{id}/log returns the log, which is the whole output unless it marks an omission")),
+    let attempt = artifacts::attempt(&app, &job, &attempt).await?;
+    if let Some(address) = elsewhere(&app, &attempt).await {
+        let scheme = if app.host.speaks_tls { "https" } else { "http" };
+        let location = [(
+            header::LOCATION,
+            format!("{scheme}://{address}{}", uri.path()),
+        )];
+        return Ok((StatusCode::TEMPORARY_REDIRECT, location).into_response());
     }
+    let files = &app.host.artifacts;
+    let opening = files.open(&*app.store, &job, &attempt, Kind::Output, &name);
+    if let Some((bytes, pieces)) = opening.await.map_err(Problem::artifacts_unavailable)? {
+        let length = [(header::CONTENT_LENGTH, bytes)];
+        return Ok((plain, length, Body::from_stream(pieces)).into_response());
+    }
+    let cause = artifacts::departure(&app, &attempt).await;
+    let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
+    Err(Problem::not_found(format!("no output of this attempt is kept on disk{cause}")).hint(
+"GET /api/v1/jobs/{id}/log returns the log, which is the whole output unless it marks an \
+         omission"))
+}
+
+/// `POST /api/v1/jobs/{id}/output`
+pub(super) async fn upload<S: Store>(
+    State(app): State<Arc<App<S>>>,
+    NamedJob(job): NamedJob,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<ArtifactsReceived>, Problem> {
+    artifacts::receive(&app, job, Kind::Output, headers, body).await
 }
 
 /// The address of the other node on which an attempt ran.
-async fn elsewhere<S: Store>(
-    app: &App<S>,
-    job: JobId,
-    token: FencingToken,
-) -> Result<Option<String>, Problem> {
-    parts::catch_up(&*app.store, Barrier::Local).await?;
-    let part = Part::AttemptsAfter(job, FencingToken(token.0.saturating_sub(1)));
-    let (answer, _) = store_calls::done(app.store.read_part(&part).await)?;
-    let Answer::Attempts { attempts } = answer else {
-        return Err(mismatch(&answer));
-    };
-    let attempt = attempts.iter().find(|attempt| attempt.token == token);
-    let node = attempt
-        .map(|attempt| attempt.node)
-        .filter(|node| *node != app.node);
+async fn elsewhere<S: Store>(app: &App<S>, attempt: &Attempt) -> Option<String> {
+    let node = Some(attempt.node).filter(|node| *node != app.node && !is_remote(attempt))?;
     let mut members = app.store.status().await.members.into_iter();
-    let member = members.find(|member| Some(member.id) == node && !member.http.is_empty());
-    Ok(member.map(|member| member.http))
+    let member = members.find(|member| member.id == node && !member.http.is_empty());
+    member.map(|member| member.http)
 }
 
 #[cfg(test)]
 mod tests {
     use std::io::Write;
 
-    use axum::{body::Body, http::Request};
+    use axum::http::Request;
     use http_body_util::BodyExt;
     use mvm_queue_core::{Change, Command, JobSpec, RequestId, UnixMillis};
     use serde_json::json;
@@ -104,11 +118,13 @@ mod tests {
             };
             let claim = Change::Claim {
                 node,
-                worker: "w".to_owned(),
+                worker: format!("node{node}"),
                 slots: 1,
                 labels: Default::default(),
                 kinds: Default::default(),
                 start: false,
+                lease_ms: None,
+                confined_to: Vec::new(),
             };
             for (what, change) in [("submit", submit), ("claim", claim)] {
                 store.apply(&Command {

@@ -1,7 +1,8 @@
 //! Fetches the artifacts that a machine job needs, before its runner starts.
 //!
 //! Artifacts are not replicated, so they may be gone. Those of a job that completed are required,
-//! and its result has their number. Those of any other job are used if they exist.
+//! and its result has their number. Those of any other job are used if they exist. A deployment
+//! requires all that its needs have declared.
 
 mod source;
 #[cfg(test)]
@@ -10,6 +11,7 @@ mod tree;
 
 use std::{io, time::Duration};
 
+use mvm_job_core::KEPT_FIELD;
 use mvm_queue_core::{JobId, JobState};
 use mvm_text::{counted, duration::show, quoted};
 use serde_json::Value;
@@ -18,8 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 pub use self::source::{Content, InputJob, InputSource};
 pub(super) use self::{source::NodeInputs, tree::InputTree};
 
-/// The field of a machine job's result with the number of artifacts that its runner kept.
-pub(crate) const KEPT_FIELD: &str = "artifacts";
+/// The field of a machine job's result with the reason why its artifacts are incomplete.
+pub(super) const OMISSION_FIELD: &str = "artifacts_incomplete";
 
 /// The wait for a node with required artifacts. It is short, because the job holds a slot.
 const REQUIRED_WAIT: Duration = Duration::from_secs(2 * 60);
@@ -56,11 +58,13 @@ type Log<'a> = &'a (dyn Fn(String) + Sync);
 pub(super) async fn fetch(
     source: &dyn InputSource,
     ids: &[JobId],
+    is_deployment: bool,
     tree: InputTree,
     log: Log<'_>,
 ) -> Result<(), InputError> {
     let mut fetcher = Fetcher {
         source,
+        is_deployment,
         tree,
         log,
         merged: Vec::new(),
@@ -82,6 +86,7 @@ pub(super) async fn fetch(
 
 struct Fetcher<'a> {
     source: &'a dyn InputSource,
+    is_deployment: bool,
     tree: InputTree,
     log: Log<'a>,
     merged: Vec<Merged>,
@@ -189,7 +194,8 @@ impl Fetcher<'_> {
         if let Some(name) = job.payload["name"].as_str() {
             input.label = format!("{} ({id})", quoted(name));
         }
-        input.is_required = job.state == JobState::Completed;
+        let needs_all = self.is_deployment && !job.payload["artifacts"][0].is_null();
+        input.is_required = needs_all || job.state == JobState::Completed;
         let (label, state) = (&input.label, job.state);
         if !state.is_finished() {
             return Err(InputError::Permanent(format!(
@@ -201,6 +207,18 @@ impl Fetcher<'_> {
         }
         // It is unknown if the saving failed, or an older worker ran the job.
         let kept = job.result[KEPT_FIELD].as_u64();
+        let incomplete = |why| {
+            InputError::Permanent(format!(
+                "the artifacts of {label} are incomplete: {why}; see its log, and fix that job or \
+                 its `artifacts`"
+            ))
+        };
+        let omission = job.result[OMISSION_FIELD].as_str();
+        match omission.or((kept == Some(0)).then_some("no file matched")) {
+            Some(why) if needs_all => return Err(incomplete(why)),
+            Some(why) if kept != Some(0) => (self.log)(incomplete(why).to_string()),
+            _ => {}
+        }
         if kept == Some(0) {
             (self.log)(format!(
                 "{label} has no artifacts: no file matched its patterns"
@@ -211,6 +229,10 @@ impl Fetcher<'_> {
             let index = self.source.list(id, attempt).await;
             let index = index.map_err(InputError::unavailable)?;
             let count = index.artifacts.len() as u64;
+            let is_uncounted = state == JobState::Completed && kept.is_none();
+            if needs_all && is_uncounted && count == 1 && job.payload["report"].is_string() {
+                return Err(incomplete("only the report was kept"));
+            }
             if count >= kept.unwrap_or(1) {
                 self.tree.stage(self.source, id, attempt, &index).await?;
                 let needs = self
@@ -225,7 +247,7 @@ impl Fetcher<'_> {
                     needs,
                 });
                 let count = counted(count, "artifact", "artifacts");
-                (self.log)(match input.is_required {
+                (self.log)(match state == JobState::Completed {
                     true => format!("fetched {count} of {label}"),
                     false => format!("fetched {count} of {label}, which ended as {state}"),
                 });

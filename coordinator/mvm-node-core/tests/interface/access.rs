@@ -247,6 +247,7 @@ fn each_route_asks_for_its_scope() {
         submit POST /api/v1/jobs/{id}/cancel
         submit POST /api/v1/jobs/{id}/retry
         submit POST /api/v1/jobs/{id}/rerun
+        submit POST /api/v1/jobs/{id}/release
         admin  DELETE /api/v1/jobs/{id}
         read   GET  /api/v1/jobs/{id}/attempts/{attempt}/artifacts
         read   GET  /api/v1/jobs/{id}/attempts/{attempt}/artifacts/{*path}
@@ -264,6 +265,7 @@ fn each_route_asks_for_its_scope() {
         worker POST /api/v1/jobs/{id}/log
         worker POST /api/v1/jobs/{id}/finish
         worker POST /api/v1/jobs/{id}/artifacts
+        worker POST /api/v1/jobs/{id}/output
         worker POST /api/v1/jobs/{id}/chunks
         worker POST /api/v1/jobs/{id}/finish-and-claim
         read   GET  /api/v1/stats

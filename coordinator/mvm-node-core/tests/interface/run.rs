@@ -41,6 +41,8 @@ const ELSEWHERE: &[(&str, &[u16])] = &[
         &[200, 503],
     ),
     ("/api/v1/jobs/{id}/artifacts", &[200, 507]),
+    ("/api/v1/jobs/{id}/output", &[200, 507]),
+    ("/api/v1/jobs/{id}/release", &[200, 504]),
     // See `rerun.rs`.
     ("/api/v1/jobs/{id}/rerun", &[201, 409, 422]),
     ("/api/v1/workers/drain", &[409]),
@@ -506,7 +508,7 @@ async fn refusals(run: &mut Run) {
         }
         if has("413") {
             let factor = match path.rsplit('/').next() {
-                Some("artifacts") => 16,
+                Some("artifacts" | "output") => 16,
                 Some("chunks") => 8,
                 _ => 1,
             };

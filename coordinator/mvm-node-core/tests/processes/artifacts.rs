@@ -6,11 +6,11 @@ use serde_json::json;
 
 use crate::{
     cluster::{Cluster, wait},
-    support::{get, insist},
+    support::{get, insist, post_json},
 };
 
 #[test]
-fn any_node_serves_the_artifacts_of_a_node_that_is_up() {
+fn any_node_serves_the_artifacts_of_a_node_that_is_up_or_has_handed_them_over() {
     let mut cluster = Cluster::formed(3);
     let post = |path, body| {
         insist(cluster.address(3), "POST", path, &[], body)
@@ -71,4 +71,27 @@ fn any_node_serves_the_artifacts_of_a_node_that_is_up() {
         "{}",
         answer.text()
     );
+
+    let output = cluster.data_dir(3).join(format!("outputs/{id}/1"));
+    fs::create_dir_all(&output).unwrap();
+    fs::write(output.join("stdout"), "long").unwrap();
+    cluster.start(3);
+    cluster.wait_ready(3);
+    let removal = json!({"action": "remove", "node": 3});
+    wait("node 3 is removed", || {
+        match post_json(cluster.address(1), "/api/v1/members", &removal) {
+            Ok(answer) if answer.status == 200 => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    cluster.kill(3);
+    let fetch = |path: String| get(cluster.address(2), &path).unwrap();
+    wait("node 2 knows of the removal", || {
+        let text = fetch(format!("{base}/none")).text();
+        text.contains("node 3 was removed")
+            .then_some(())
+            .ok_or(text)
+    });
+    assert!(fetch(format!("{base}/a%20b/%C3%BC%3F.html")).body == content);
+    assert_eq!(fetch(base.replace("artifacts", "stdout")).text(), "long");
 }

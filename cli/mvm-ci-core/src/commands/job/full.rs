@@ -1,4 +1,4 @@
-//! `mvm-ci job logs --full`: output that is longer than the log, from the node that ran the job.
+//! `mvm-ci job logs --full`: output that is longer than the log, from a node's disk.
 
 use std::{
     io::{self, Write},
@@ -42,25 +42,27 @@ pub(super) async fn full_output(
 
 /// Prints both streams, and returns whether the node has them.
 async fn from_disk(client: &Client, job: &JobId, attempt: &Attempt) -> CommandResult<bool> {
-    // A remote worker's attempt has the node through which it claimed, which may be down.
-    if attempt.worker != format!("node{}", attempt.node) {
-        let worker = output::printable(&attempt.worker);
-        output::print_notice(&format!(
-            "this is only the log: the worker {worker} keeps longer output on its own disk"
-        ))?;
-        return Ok(false);
-    }
     let cluster = client.cluster().await?;
-    let Some(member) = cluster
+    // Any node passes on the output of a remote worker, or of a node that has left.
+    let is_own = attempt.worker == format!("node{}", attempt.node);
+    let home = cluster
         .members
         .iter()
-        .find(|member| member.id == attempt.node)
-    else {
-        return Ok(false);
+        .find(|it| is_own && it.id == attempt.node);
+    let node = match home {
+        Some(member) => members::client_of(client, &cluster, member, client.deadline())?,
+        None => client.clone(),
     };
-    let node = members::client_of(client, &cluster, member, client.deadline())?;
-    let Some(stdout) = node.long_output(job, attempt.token, Stream::Stdout).await? else {
-        return Ok(false);
+    let stdout = match node.long_output(job, attempt.token, Stream::Stdout).await {
+        Ok(Some(stdout)) => stdout,
+        Ok(None) => return Ok(false),
+        // A node is down or older, and most logs are complete.
+        Err(error) if home.is_none() => {
+            let error = output::printable(&error.to_string());
+            output::print_notice(&format!("this is only the log: {error}"))?;
+            return Ok(false);
+        }
+        Err(error) => return Err(error.into()),
     };
     copy(stdout, io::stdout()).await?;
     if let Some(stderr) = node.long_output(job, attempt.token, Stream::Stderr).await? {

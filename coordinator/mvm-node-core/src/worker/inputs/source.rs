@@ -8,6 +8,7 @@ use mvm_queue_core::{Answer, Attempt, JobId, JobState, Query};
 use serde_json::Value;
 
 use crate::{
+    artifacts::Kind,
     consensus::{Barrier, Reading},
     store::{Deadline, Store},
 };
@@ -89,7 +90,10 @@ impl<S: Store> InputSource for NodeInputs<S> {
         path: &'a str,
     ) -> BoxFuture<'a, io::Result<Content>> {
         Box::pin(async move {
-            let found = self.artifacts.open(&*self.store, id, attempt, path).await;
+            let found = self
+                .artifacts
+                .open(&*self.store, id, attempt, Kind::Artifacts, path)
+                .await;
             let (_, pieces) = found
                 .map_err(io::Error::other)?
                 .ok_or(io::ErrorKind::NotFound)?;

@@ -19,6 +19,8 @@ use super::*;
 struct Need {
     state: JobState,
     kept: Option<u64>,
+    omission: Option<&'static str>,
+    is_for_deployment: bool,
     inputs: &'static [&'static str],
     files: &'static [(&'static str, &'static str)],
     /// For each file, the second until which its transfers end early.
@@ -28,6 +30,8 @@ struct Need {
 const BUILT: Need = Need {
     state: JobState::Completed,
     kept: None,
+    omission: None,
+    is_for_deployment: false,
     inputs: &[],
     files: &[("a", "one"), ("b/c", "two")],
     outages: [0; 2],
@@ -55,7 +59,9 @@ impl InputSource for Source {
         let job = InputJob {
             state: self.need(id).state,
             payload: json!({ "artifacts": ["*"], "inputs": self.need(id).inputs }),
-            result: json!({ "artifacts": self.need(id).kept }),
+            result: json!({
+                KEPT_FIELD: self.need(id).kept, OMISSION_FIELD: self.need(id).omission,
+            }),
             attempt: serde_json::from_value(attempt).unwrap(),
         };
         ready(Ok(Some(job))).boxed()
@@ -93,7 +99,10 @@ async fn outcome(needs: &[Need], disk_mib: u32, reserve_mib: u32) -> String {
     let ids = Vec::from_iter((0..needs.len()).map(|id| JobId(id.to_string())));
     let tree = InputTree::new(directory.path(), disk_mib, reserve_mib);
     let lines = Mutex::new(Vec::new());
-    let result = fetch(&source, &ids, tree, &|line| lines.lock().push(line)).await;
+    let result = fetch(&source, &ids, needs[0].is_for_deployment, tree, &|line| {
+        lines.lock().push(line)
+    })
+    .await;
     let read = |path| fs::read_to_string(directory.path().join(INPUTS).join(path));
     let files = ["a", "b/c", "d"].map(|path| read(path).unwrap_or_default());
     let result = result.map(|()| files.join(","));
@@ -179,4 +188,22 @@ async fn paths_and_sizes_are_checked() {
     check(&[built(&[("../a", "one")])], &["has an invalid path"]).await;
     assert!(outcome(&[BUILT], 0, 0).await.contains("a larger size"));
     assert!(outcome(&[BUILT], 1, u32::MAX).await.contains("Err(Host("));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_deployment_requires_all_declared_artifacts() {
+    let (kept, omission) = (Some(0), Some("a link"));
+    for (mut need, expected) in [
+        (BUILT, "Ok(one,two,)"),
+        (
+            Need { omission, ..BUILT },
+            "Permanent(the artifacts of job 0 are incomplete: a link",
+        ),
+        (Need { kept, ..BUILT }, "incomplete: no file matched"),
+        (Need { files: &[], ..DEAD }, "are missing"),
+    ] {
+        check(&[need], &["Ok("]).await;
+        need.is_for_deployment = true;
+        check(&[need], &[expected]).await;
+    }
 }

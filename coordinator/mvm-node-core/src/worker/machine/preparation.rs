@@ -45,7 +45,14 @@ impl Preparation {
                 let folder = host.create_folder()?;
                 let tree =
                     InputTree::new(&folder.0, attempt.size.disk_mib, host.settings.reserve_mib);
-                inputs::fetch(&*source, &attempt.job.inputs, tree, &log).await?;
+                inputs::fetch(
+                    &*source,
+                    &attempt.job.inputs,
+                    attempt.is_deployment,
+                    tree,
+                    &log,
+                )
+                .await?;
                 Ok::<_, InputError>(host.start_in(folder, &isolation, Some(attempt), members)?)
             };
             match starting.await {

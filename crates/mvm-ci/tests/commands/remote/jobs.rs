@@ -56,14 +56,14 @@ fn a_worker_streams_masks_limits_cancels_and_is_listed() {
 
     let long = team.submit("head -c 1000000 /dev/zero | tr '\\0' x", &["--wait"]);
     let kept = team.path(&format!("garage/outputs/{long}/1/stdout"));
-    let place = format!("all of it: {} on the worker garage]", kept.display());
+    let place = format!("all of it: /api/v1/jobs/{long}/attempts/1/stdout]");
     assert!(team.succeed(&["job", "logs", &long]).contains(&place));
-    assert!(
-        team.run(&["job", "logs", "--full", &long])
-            .2
-            .contains("this is only the log")
+    assert_eq!(
+        team.succeed(&["job", "logs", "--full", &long]).len(),
+        1_000_000
     );
-    assert_eq!(kept.metadata().unwrap().len(), 1_000_000);
+    assert!(!kept.exists());
+    assert_ne!(team.run(&["job", "artifacts", &long]).0, 0);
 
     let cancelled = team.submit("echo began; exec sleep 82.25", &[]);
     team.wait_for_output(&cancelled, "began\n");

@@ -1,4 +1,4 @@
-//! Output that is longer than the store keeps, on the disk of the host where the job ran.
+//! Output that is longer than the store keeps, on the disk of a node or a worker.
 //!
 //! ```text
 //!  DATA_DIR/outputs/JOB/TOKEN/stdout
@@ -19,10 +19,11 @@ use std::{
 use mvm_exec::Stream;
 use mvm_queue_core::{FencingToken, JobId};
 
-use crate::artifacts::OUTPUTS;
+/// Their folder in the data directory.
+pub(super) const OUTPUTS: &str = "outputs";
 
 /// What all of them together may take.
-const TOTAL_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
+pub(super) const TOTAL_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
 /// The outputs on this node's disk; none by default.
 #[derive(Debug, Default)]
@@ -41,7 +42,7 @@ impl Outputs {
     }
 
     /// Those of a worker that is no node. Only its user may read them, since output can have secrets.
-    pub(super) fn create(data_dir: &Path) -> io::Result<Self> {
+    pub(crate) fn create(data_dir: &Path) -> io::Result<Self> {
         let outputs = Self::new(data_dir);
         DirBuilder::new()
             .recursive(true)
@@ -57,7 +58,7 @@ impl Outputs {
     }
 
     /// Begins to keep what an attempt writes.
-    pub(super) fn begin(&self, job: &JobId, token: FencingToken) -> io::Result<Output> {
+    pub(crate) fn begin(&self, job: &JobId, token: FencingToken) -> io::Result<Output> {
         let no_name = || io::Error::other("the job's id is not a file name");
         let folder = self.of_attempt(job, token).ok_or_else(no_name)?;
         fs::create_dir_all(&folder)?;
@@ -72,7 +73,7 @@ impl Outputs {
     }
 
     /// Keeps the output of an attempt that has ended, as long as there is room.
-    pub(super) fn keep(&self, output: Output) -> io::Result<()> {
+    pub(crate) fn keep(&self, output: Output) -> io::Result<()> {
         File::open(&output.folder)?.set_modified(SystemTime::now())?;
         // A process that is being started may have the file, too.
         output.stdout.unlock()?;
@@ -81,7 +82,7 @@ impl Outputs {
     }
 
     /// Removes those that ended first until the others take no more than they may.
-    pub(super) fn keep_bound(&self) -> io::Result<()> {
+    pub(crate) fn keep_bound(&self) -> io::Result<()> {
         let mut attempts = Vec::new();
         for job in folders(&self.folder)? {
             for attempt in folders(&job)? {
@@ -104,7 +105,7 @@ impl Outputs {
     }
 
     /// Ids come from clients too: only one that is a plain name leads anywhere.
-    fn of_attempt(&self, job: &JobId, token: FencingToken) -> Option<PathBuf> {
+    pub(super) fn of_attempt(&self, job: &JobId, token: FencingToken) -> Option<PathBuf> {
         let plain = !self.folder.as_os_str().is_empty()
             && !job.0.is_empty()
             && job.0.bytes().all(|byte| byte.is_ascii_alphanumeric());
@@ -114,14 +115,18 @@ impl Outputs {
 
 /// An attempt's output while it runs.
 #[derive(Debug)]
-pub(super) struct Output {
+pub(crate) struct Output {
     folder: PathBuf,
     stdout: File,
     stderr: File,
 }
 
 impl Output {
-    pub(super) fn write(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    pub(crate) fn write(&mut self, stream: Stream, bytes: &[u8]) -> io::Result<()> {
         match stream {
             Stream::Stdout => self.stdout.write_all(bytes),
             Stream::Stderr => self.stderr.write_all(bytes),
@@ -129,9 +134,14 @@ impl Output {
     }
 
     /// Forgets it, since the store has all of it.
-    pub(super) fn remove(self) -> io::Result<()> {
+    pub(crate) fn remove(self) -> io::Result<()> {
         remove(&self.folder)
     }
+}
+
+/// The path at which nodes serve a stream.
+pub(crate) fn href(job: &JobId, token: FencingToken, stream: &str) -> String {
+    format!("/api/v1/jobs/{job}/attempts/{token}/{stream}")
 }
 
 const fn name(stream: Stream) -> &'static str {
@@ -156,7 +166,7 @@ fn ended(attempt: &Path) -> io::Result<SystemTime> {
     fs::metadata(attempt)?.modified()
 }
 
-fn is_running(attempt: &Path) -> bool {
+pub(super) fn is_running(attempt: &Path) -> bool {
     File::open(attempt.join(name(Stream::Stdout)))
         .is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
