@@ -46,6 +46,7 @@ pub(crate) async fn run<S: Store>(
         offer: Live::new(Offer {
             labels: ours(),
             kinds: ours(),
+            ..Offer::default()
         }),
         members: Live::default(),
         artifacts: Default::default(),
