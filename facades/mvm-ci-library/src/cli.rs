@@ -200,7 +200,7 @@ released_subcommands! {
     }
 
     /// Subcommands of `mvm-ci job`.
-    enum JobCommand without ["check", "run", "rerun", "delete"] {
+    enum JobCommand without ["check", "run", "rerun", "release", "delete"] {
         Submit(Box<SubmitArgs>) = "submit",
         List(ListArgs) = "list",
         Show(OneJobArgs) = "show",

@@ -42,6 +42,8 @@ pub enum JobCommand {
     Retry(OneJobArgs),
     /// Runs a job that has ended again, as a new job, and prints its id
     Rerun(RerunArgs),
+    /// Lets a held deployment start, or frees the target of one whose outcome is unknown
+    Release(OneJobArgs),
     /// Waits until jobs have ended
     Wait(WaitArgs),
     /// Lists or downloads the files that a job has kept

@@ -1,9 +1,11 @@
 //! Commit statuses in the API of each forge.
 
+mod gitlab;
+
 use std::time::Duration;
 
 use mvm_push::{Check, Status};
-use reqwest::{StatusCode, header::CONTENT_TYPE};
+use reqwest::header::CONTENT_TYPE;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -34,24 +36,18 @@ pub(super) async fn post<S: Store>(
     let _turn = timeout(TURN_TIMEOUT, writer.lock())
         .await
         .map_err(|_| "the forge has not answered the earlier posts".to_owned())?;
+    if repository.forge == Forge::GitLab {
+        return gitlab::Project { jobs, repository }
+            .post(check, &body)
+            .await;
+    }
     let sent = http::send(jobs, repository, Traffic::Write, |client| {
         client
             .post(url)
             .header(CONTENT_TYPE, "application/json")
             .body(body.to_string())
     });
-    let is_unfinished = matches!(
-        status,
-        Status::Queued | Status::Waiting(_) | Status::Running
-    );
-    match sent.await {
-        // GitLab refuses to repeat these states, and to go back from running to pending.
-        Err(RequestError::Refused {
-            status: StatusCode::BAD_REQUEST,
-            message,
-        }) if is_unfinished && message.contains("Cannot transition status") => Ok(()),
-        sent => sent.map(drop),
-    }
+    sent.await.map(drop)
 }
 
 /// Returns the URL and the body. `link` is the path of one of our pages.

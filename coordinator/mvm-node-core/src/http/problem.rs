@@ -6,7 +6,7 @@ use axum::{
     http::{HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use mvm_queue_core::{Invalid, JobState, Refusal, RequestId};
+use mvm_queue_core::{Invalid, JobId, JobState, Refusal, RequestId};
 use serde::Serialize;
 
 use crate::{
@@ -374,6 +374,28 @@ impl Problem {
     /// Whether `force` overrides this refusal of a rerun.
     pub(super) fn needs_force(&self) -> bool {
         self.r#type == REPLACED
+    }
+
+    pub(super) fn not_held(job: &JobId, state: JobState) -> Self {
+        let detail = format!("job {job} is {state}, and is not held");
+        Self::new(
+            StatusCode::CONFLICT,
+            "urn:mvm-ci:not-held",
+            "there is nothing to release",
+            detail,
+        )
+        .hint("release a held deployment, or one in progress whose outcome is unknown")
+    }
+
+    pub(super) fn guards_deployment(task: &JobId) -> Self {
+        let detail = format!("job {task} holds or orders deployments, and ends by itself");
+        Self::new(
+            StatusCode::CONFLICT,
+            "urn:mvm-ci:guards-deployment",
+            "the job cannot be cancelled",
+            detail,
+        )
+        .hint("cancel or release the deployment itself")
     }
 
     /// A change of the members is unsafe or impossible.

@@ -1,10 +1,11 @@
-//! Retries and reruns, for the API and the pages. [`forge`] decides about the jobs of pushes.
+//! Retries, reruns and releases, for the API and the pages. [`mvm_push`] has the rules of pushes.
 
 mod copy;
 
 use std::sync::Arc;
 
 use axum::{
+    Extension,
     body::Body,
     extract::State,
     http::{HeaderMap, StatusCode, header},
@@ -19,7 +20,7 @@ use super::{
     sorted_json::Sorted,
     store_calls::{NamedJob, mismatch, of_request, propose, read, request_id},
 };
-use crate::{forge, store::Store};
+use crate::{auth::Identity, forge, store::Store};
 
 /// Begins the idempotency keys of copies. A client that could use such a key would choose the
 /// inputs of another client's job.
@@ -53,6 +54,34 @@ pub(super) async fn retry<S: Store>(
     let changed = try_again(&app, &request, &job).await;
     let changed = changed.map_err(|problem| problem.of_request(&request))?;
     Ok(of_request(Sorted(changed), &request))
+}
+
+/// `POST /api/v1/jobs/{id}/release`
+pub(super) async fn release<S: Store>(
+    State(app): State<Arc<App<S>>>,
+    NamedJob(id): NamedJob,
+    identity: Option<Extension<Identity>>,
+) -> Result<Sorted<Changed>, Problem> {
+    release_as(&app, identity.as_deref(), &id).await.map(Sorted)
+}
+
+/// Lets a held deployment start, or frees the target of one whose outcome is unknown.
+pub(super) async fn release_as<S: Store>(
+    app: &App<S>,
+    identity: Option<&Identity>,
+    id: &JobId,
+) -> Result<Changed, Problem> {
+    let job = existing(app, id).await?;
+    if job.state.is_finished() {
+        return Err(Problem::not_held(id, job.state));
+    }
+    let released = mvm_push::release(&app.jobs(), id).await;
+    released
+        .map_err(|_| Problem::unknown().hint("read the job, and repeat this if it is still held"))?
+        .map_err(|_| Problem::not_held(id, job.state))?;
+    let (by, outcome_unknown) = (identity.map(|it| &*it.name), mvm_push::is_unknown(&job));
+    tracing::info!(job = %id, by, outcome_unknown, "deployment released");
+    Ok(with_state(app, job.id).await)
 }
 
 /// Makes a new job for one that has ended. The same `request` gives the same job.
@@ -95,7 +124,7 @@ pub(super) async fn try_again<S: Store>(
     }
 }
 
-/// The job was submitted, so a read that fails must not make the request fail.
+/// The change is stored, so a read that fails must not make the request fail.
 async fn with_state<S: Store>(app: &App<S>, id: JobId) -> Changed {
     let job = existing(app, &id).await;
     let state = job.map_or(JobState::Pending, |job| job.state);

@@ -6,6 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mvm_api_core::{Changed, IDEMPOTENCY_KEY_BYTES_MAX, Read};
+use mvm_push::Task;
 use mvm_queue_core::{
     Answer, Change, Command, Effect, JobId, JobState, Query, Refusal, RequestId, WORD_BYTES_MAX,
 };
@@ -101,6 +102,16 @@ pub(super) async fn propose<S: Store>(
         let delay = 2 * crate::store::GIVE_UP_AFTER;
         let expected = mvm_push::expect_retry(&app.jobs(), job, delay).await;
         expected.map_err(|detail| Problem::not_prepared(detail).of_request(request))?;
+    }
+    if let Change::Cancel { job, .. } = &change
+        && !app.host.repositories.get().is_empty()
+    {
+        let found = app.jobs().world().get(job).await;
+        let found = found.map_err(|detail| Problem::not_applied(detail).of_request(request))?;
+        let task = found.and_then(|it| Task::of(&it.spec));
+        if let Some(Task::Compare { .. } | Task::Marker { turn: Some(_), .. }) = task {
+            return Err(Problem::guards_deployment(job).of_request(request));
+        }
     }
     let command = Command {
         request: request.clone(),

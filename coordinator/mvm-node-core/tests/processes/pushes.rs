@@ -1,6 +1,7 @@
 //! From webhooks to statuses, with a mock of GitHub's status API. The test is the worker.
 
 mod faults;
+mod gitlab;
 mod pipelines;
 
 use std::{
@@ -12,7 +13,7 @@ use std::{
 use axum::{
     Json, Router,
     extract::{Path, RawQuery},
-    http::{HeaderMap, StatusCode},
+    http::{HeaderMap, StatusCode, Uri},
     response::IntoResponse as _,
     routing::{get, post},
 };
@@ -40,8 +41,11 @@ struct Forge {
     /// The commits that the API knows, each with its jobs file.
     commits: BTreeMap<String, Option<String>>,
     /// The history of each commit that can be compared, as digits from the oldest to its own.
+    /// Without any, each commit has all smaller digits.
     histories: Vec<&'static str>,
     statuses: Vec<(String, Value)>,
+    /// The answers to other requests, by their paths. A POST appends to an array.
+    resources: BTreeMap<String, Value>,
 }
 
 struct Team {
@@ -98,8 +102,9 @@ impl Team {
                     forge.refused += 1;
                     return StatusCode::BAD_GATEWAY.into_response();
                 }
+                let answer = json!({ "pipeline_id": body["pipeline_id"].as_u64().unwrap_or(1) });
                 forge.statuses.push((commit, body));
-                StatusCode::CREATED.into_response()
+                (StatusCode::CREATED, Json(answer)).into_response()
             };
         let state = Arc::clone(&forge);
         let refs = async move || {
@@ -143,6 +148,11 @@ impl Team {
             let histories = state.lock().unwrap().histories.clone();
             let history = |id: &str| histories.iter().find(|it| it.ends_with(&id[..1]));
             let (one, other) = range.split_once("...").unwrap();
+            if histories.is_empty() {
+                return Ok(Json(
+                    json!({ "merge_base_commit": { "sha": one.min(other) } }),
+                ));
+            }
             let Some((one, other)) = history(one).zip(history(other)) else {
                 return Err(StatusCode::NOT_FOUND);
             };
@@ -150,6 +160,15 @@ impl Team {
             Ok(Json(
                 json!({ "merge_base_commit": { "sha": base.repeat(40) } }),
             ))
+        };
+        let state = Arc::clone(&forge);
+        let resource = async move |uri: Uri, body: String| {
+            let resources = &mut state.lock().unwrap().resources;
+            let found = resources.get_mut(uri.path()).ok_or(StatusCode::NOT_FOUND)?;
+            if let Ok(posted) = serde_json::from_str(&body) {
+                found.as_array_mut().unwrap().push(posted);
+            }
+            Ok::<_, StatusCode>(Json(found.clone()))
         };
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let config = format!(
@@ -173,7 +192,8 @@ impl Team {
                     .route("/api/v3/repos/team/app/git/commits/{id}", get(commit))
                     .route("/api/v3/repos/team/app/contents/ci/jobs.toml", get(file))
                     .route("/api/v3/repos/team/app/compare/{range}", get(compare))
-                    .route("/team/app.git/info/refs", get(refs)),
+                    .route("/team/app.git/info/refs", get(refs))
+                    .fallback(resource),
             )
             .into_future(),
         );

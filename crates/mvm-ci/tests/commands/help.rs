@@ -23,6 +23,7 @@ fn help_tells_every_flag() {
               cancel     Cancels a job; if it is running, its worker stops it
               retry      Retries a job that failed, is dead, or was cancelled because another one failed
               rerun      Runs a job that has ended again, as a new job, and prints its id
+              release    Lets a held deployment start, or frees the target of one whose outcome is unknown
               wait       Waits until jobs have ended
               artifacts  Lists or downloads the files that a job has kept
               delete     Deletes a job that has ended, with its output and artifacts; backups keep their copies

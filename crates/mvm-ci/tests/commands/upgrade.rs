@@ -3,6 +3,8 @@
 //!
 //! The tests build the release from the history, unless `MVM_TEST_RELEASED` names its program.
 
+mod pushes;
+
 use std::{
     collections::BTreeSet,
     env, fs,

@@ -1,4 +1,4 @@
-//! `mvm-ci job cancel`, `retry`, `rerun` and `delete`.
+//! `mvm-ci job cancel`, `retry`, `rerun`, `release` and `delete`.
 
 use std::{
     io::{self, Write as _},
@@ -56,6 +56,11 @@ pub(super) async fn rerun(
             "the new job is cancelled; `mvm-ci job show {id}` has the reason"
         ))?;
     }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn release(client: &Client, id: &JobId, json: bool) -> CommandResult<ExitCode> {
+    print_state(&client.release(id).await?, json)?;
     Ok(ExitCode::SUCCESS)
 }
 

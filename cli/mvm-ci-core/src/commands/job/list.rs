@@ -5,7 +5,7 @@ use std::{io, pin::pin, process::ExitCode};
 use futures_util::TryStreamExt as _;
 use jiff::Timestamp;
 use mvm_client::{Client, JobView, JobsQuery};
-use mvm_queue_core::{Filter, Order, PAGE_MAX, UnixMillis, WaitsFor};
+use mvm_queue_core::{Filter, Order, PAGE_MAX, UnixMillis, WaitsFor, is_deployment};
 
 use crate::{
     cli::{ListArgs, TimeArg},
@@ -100,6 +100,7 @@ fn header() -> Vec<Cell> {
 
 fn row(job: &JobView) -> Vec<Cell> {
     let about = match (&job.waits_for, &job.error, &job.claimed_by) {
+        _ if job.paused.is_some() && is_deployment(&job.spec) => "held".to_owned(),
         (Some(WaitsFor::Paused), _, _) => "paused".to_owned(),
         (Some(WaitsFor::Backoff), Some(error), _) => format!("waits for backoff: {error}"),
         (Some(waits_for), _, _) => format!("waits for {}", waits_for.as_str().replace('_', " ")),

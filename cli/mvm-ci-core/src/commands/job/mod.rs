@@ -38,6 +38,7 @@ pub(super) async fn job(arguments: JobArgs) -> CommandResult<ExitCode> {
         JobCommand::Cancel(arguments) => change::cancel(&client()?, &arguments.id, json).await,
         JobCommand::Retry(arguments) => change::retry(&client()?, &arguments.id, json).await,
         JobCommand::Rerun(arguments) => change::rerun(&client()?, &arguments, json).await,
+        JobCommand::Release(arguments) => change::release(&client()?, &arguments.id, json).await,
         JobCommand::Delete(arguments) => change::delete(&client()?, &arguments.id, json).await,
         JobCommand::Wait(arguments) => {
             completion::wait(

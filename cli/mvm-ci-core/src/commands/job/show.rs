@@ -6,7 +6,7 @@ use std::{
 };
 
 use mvm_client::{Client, Consistency, JobView};
-use mvm_queue_core::{Attempt, AttemptOutcome, JobId, WaitsFor};
+use mvm_queue_core::{Attempt, AttemptOutcome, JobId, OUTCOME_UNKNOWN, WaitsFor, is_deployment};
 use serde_json::json;
 
 use crate::{
@@ -26,6 +26,13 @@ pub(super) async fn show(client: &Client, id: &JobId, json: bool) -> CommandResu
     } else {
         output::table(&mut output, &facts(&job))?;
         print_attempts(&mut output, &attempts)?;
+        let is_unknown = job.error.iter().any(|it| it.starts_with(OUTCOME_UNKNOWN));
+        if is_deployment(&job.spec)
+            && !job.state.is_finished()
+            && (is_unknown || job.paused.is_some())
+        {
+            output::print_notice(&format!("to end the hold, use `mvm-ci job release {id}`"))?;
+        }
         // The queue stores no reason for a loss.
         let lost = attempts
             .iter()
@@ -45,6 +52,10 @@ fn facts(job: &JobView) -> Vec<Vec<Cell>> {
         Some(node) => format!("{worker} (node {node})"),
         None => worker.clone(),
     });
+    let pause = match is_deployment(&job.spec) {
+        true => "held",
+        false => "paused",
+    };
     let facts = [
         (
             "waits for",
@@ -64,7 +75,7 @@ fn facts(job: &JobView) -> Vec<Vec<Cell>> {
         ("schedule", job.schedule.clone()),
         ("worker", by),
         ("ended", job.finished_at_ms.map(output::time)),
-        ("paused", job.paused.clone().map(reason)),
+        (pause, job.paused.clone().map(reason)),
         ("stop requested", job.cancel_requested.then(|| "yes".into())),
         ("error", job.error.clone()),
         ("result", job.result.as_ref().map(ToString::to_string)),

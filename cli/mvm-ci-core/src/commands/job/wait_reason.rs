@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::try_join;
 use mvm_client::{Client, ClientError, Consistency, RemoteWorker, WorkerView};
-use mvm_queue_core::{JobId, JobSpec, WaitsFor};
+use mvm_queue_core::{JobId, JobSpec, WaitsFor, is_deployment};
 
 use crate::commands::{members, output};
 
@@ -45,6 +45,7 @@ async fn current_reason(client: &Client, id: &JobId) -> Result<Option<String>, C
             let drained = client.drained_workers(Consistency::Local).await?;
             Some(for_worker(&job.spec, &own, &remote, &drained))
         }
+        Some(WaitsFor::Paused) if is_deployment(&job.spec) => Some("is held".to_owned()),
         Some(WaitsFor::Paused) => Some("is paused".to_owned()),
         Some(other) => Some(format!("waits for {}", other.as_str().replace('_', " "))),
     })

@@ -1,4 +1,4 @@
-//! The buttons that cancel a job, retry it and run it again, and their routes.
+//! The buttons that cancel a job, retry it, release it and run it again, and their routes.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::{
         App,
         parts::catch_up,
         problem::Problem,
-        rerun::{run_again, try_again},
+        rerun::{release_as, run_again, try_again},
         store_calls::{NamedJob, new_id, propose},
     },
     store::Store,
@@ -45,6 +45,9 @@ pub(super) fn buttons(job: &RawJob, is_of_push: bool) -> Markup {
         div.row.end {
             @if can_retry && !is_of_push { (button("retry", "Retry")) }
             @if !job.state.is_finished() {
+                @if matches!(Phase::of(job), Phase::Held | Phase::Unknown) {
+                    (button("release", "Release"))
+                }
                 (button("cancel", "Cancel"))
             } @else if job.spec.kind != TASK_KIND {
                 (button("rerun", "Run again"))
@@ -84,6 +87,15 @@ pub(super) async fn rerun<S: Store>(
 ) -> Response {
     let force = text::parameter(query.as_deref(), "force") == "true";
     let done = run_again(&app, &RequestId(new_id(&app)), &job, force).await;
+    respond(&app, &viewer, &job, done.map(|changed| changed.id)).await
+}
+
+pub(super) async fn release<S: Store>(
+    State(app): State<Arc<App<S>>>,
+    viewer: Viewer,
+    NamedJob(job): NamedJob,
+) -> Response {
+    let done = release_as(&app, viewer.identity.as_ref(), &job).await;
     respond(&app, &viewer, &job, done.map(|changed| changed.id)).await
 }
 

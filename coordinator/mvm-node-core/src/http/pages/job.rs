@@ -98,10 +98,13 @@ async fn render<S: Store>(
         Some(attempt) => or_note(files::list(app, id, attempt, summary.report.as_deref()).await),
         None => Markup::default(),
     };
-    let push = forge::push_of(&app.jobs(), id)
+    let push = mvm_push::push_of(&app.jobs().local(), id)
         .await
         .map_err(Problem::broken)?;
     let needs = replica::dependencies(app, &job).await?;
+    let turns = mvm_push::awaited_turns(&app.jobs().local(), &(*job).clone().into())
+        .await
+        .map_err(Problem::broken)?;
     let status = app.store.status().await;
     let phase = Phase::of(&job);
     let content = html! {
@@ -115,6 +118,9 @@ async fn render<S: Store>(
             div {
                 (failure(&job, &needs, selected, &output))
                 @if let Some(progress) = progress(&job, &needs) { p #progress .note { (progress) } }
+                @if job.state == JobState::Pending && !turns.is_empty() {
+                    p #turns .note.row { "Ahead of it at its target:" (pushes::chips(&turns)) }
+                }
                 @if let Some(push) = &push { (newer_run(id, &summary, push)) }
             }
             div.card {
@@ -201,7 +207,7 @@ fn failure(job: &RawJob, needs: &[RawJob], attempt: Option<&Attempt>, output: &T
     let of_job = job
         .error
         .as_deref()
-        .filter(|_| is_latest && job.state.is_finished());
+        .filter(|_| is_latest && (job.state.is_finished() || mvm_push::is_unknown(job)));
     let outcome = attempt.and_then(|attempt| attempt.outcome);
     let reason = of_job
         .or(attempt.and_then(|attempt| attempt.error.as_deref()))
@@ -228,6 +234,15 @@ fn failure(job: &RawJob, needs: &[RawJob], attempt: Option<&Attempt>, output: &T
 }
 
 fn progress(job: &RawJob, needs: &[RawJob]) -> Option<String> {
+    if job.state.is_held() && mvm_push::is_unknown(job) {
+        return Some(
+            "It holds its target until its time limit. Release it once it has stopped.".into(),
+        );
+    }
+    if Phase::of(job) == Phase::Held {
+        let reason = job.paused.as_ref()?;
+        return Some(format!("Held: {reason}. Release it to deploy anyway."));
+    }
     if job.state.is_held() && job.cancel_requested {
         return Some("Waiting for the worker to stop the job.".into());
     }

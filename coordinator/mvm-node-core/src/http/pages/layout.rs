@@ -13,7 +13,7 @@ use axum::{
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use sha2::{Digest as _, Sha256};
 
-use super::{JOBS, LOGOUT, NODES, PUSHES};
+use super::{JOBS, LOGOUT, NODES, PUSHES, TARGETS};
 use crate::{
     auth::{Identity, Scope},
     http::{App, problem::Problem},
@@ -105,7 +105,7 @@ impl Viewer {
         html! {
             nav {
                 strong { "mvm-ci" }
-                @if self.sees_pushes { a href=(PUSHES) { "Pushes" } }
+                @if self.sees_pushes { a href=(PUSHES) { "Pushes" } a href=(TARGETS) { "Targets" } }
                 a href=(JOBS) { "Jobs" }
                 a href=(NODES) { "Nodes" }
                 @if let Some(identity) = &self.identity {

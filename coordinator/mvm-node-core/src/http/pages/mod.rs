@@ -18,6 +18,7 @@ mod replica;
 pub(super) mod session;
 mod state;
 mod summary;
+mod targets;
 mod terminal;
 mod text;
 pub(super) mod workflow;
@@ -33,11 +34,13 @@ use super::App;
 use crate::{auth::Scope, store::Store};
 
 const PUSHES: &str = "/pushes";
+const TARGETS: &str = "/targets";
 const JOBS: &str = "/jobs";
 const JOB: &str = "/jobs/{id}";
 const LOG: &str = "/jobs/{id}/log";
 const REPORT: &str = "/jobs/{id}/report";
 const RERUN: &str = "/jobs/{id}/rerun";
+const RELEASE: &str = "/jobs/{id}/release";
 const CANCEL: &str = "/jobs/{id}/cancel";
 const RETRY: &str = "/jobs/{id}/retry";
 const NODES: &str = "/nodes";
@@ -45,13 +48,15 @@ const LOGIN: &str = "/login";
 const LOGOUT: &str = "/logout";
 
 /// The scope that each path of [`router`] needs.
-pub(super) const SCOPES: [(&str, Option<Scope>); 11] = [
+pub(super) const SCOPES: [(&str, Option<Scope>); 13] = [
     (PUSHES, Some(Scope::Read)),
+    (TARGETS, Some(Scope::Read)),
     (JOBS, Some(Scope::Read)),
     (JOB, Some(Scope::Read)),
     (LOG, Some(Scope::Read)),
     (REPORT, Some(Scope::Read)),
     (RERUN, Some(Scope::Submit)),
+    (RELEASE, Some(Scope::Submit)),
     (CANCEL, Some(Scope::Submit)),
     (RETRY, Some(Scope::Submit)),
     (NODES, Some(Scope::Read)),
@@ -62,11 +67,13 @@ pub(super) const SCOPES: [(&str, Option<Scope>); 11] = [
 pub(super) fn router<S: Store>() -> Router<Arc<App<S>>> {
     Router::new()
         .route(PUSHES, get(pushes::page::<S>))
+        .route(TARGETS, get(targets::page::<S>))
         .route(JOBS, get(list::page::<S>))
         .route(JOB, get(job::page::<S>))
         .route(LOG, get(job::plain_log::<S>))
         .route(REPORT, get(files::report::<S>))
         .route(RERUN, post(actions::rerun::<S>))
+        .route(RELEASE, post(actions::release::<S>))
         .route(CANCEL, post(actions::cancel::<S>))
         .route(RETRY, post(actions::retry::<S>))
         .route(NODES, get(nodes::page::<S>))

@@ -20,7 +20,7 @@ use super::{
     text,
 };
 use crate::{
-    forge::{self, Push, PushJobs},
+    forge::{Push, PushJobs},
     http::{App, problem::Problem},
     repository::{Forge, Repository},
     store::Store,
@@ -82,7 +82,7 @@ async fn results<S: Store>(app: &App<S>, filters: &Filters) -> Result<Markup, St
     for _ in 0..READS_MAX {
         // A local read does not wait.
         tokio::task::yield_now().await;
-        let (mut pushes, older) = forge::recent_pushes(&app.jobs(), next).await?;
+        let (mut pushes, older) = mvm_push::recent_pushes(&app.jobs().local(), next).await?;
         pushes.retain(|push| admits(filters, push));
         rows.extend(pushes.iter().map(|push| row(&repositories, push, None)));
         next = older;
@@ -154,6 +154,16 @@ pub(super) fn row(
                     a.error href=(text::job_href(&found.id)) { (problem) }
                 }
             }
+        }
+    }
+}
+
+/// Links to jobs of other pushes.
+pub(super) fn chips(jobs: &[Job]) -> Markup {
+    html! {
+        @for job in jobs {
+            @let commit = job.spec.payload["revision"].as_str().unwrap_or_default();
+            (chip(job, &format!("{} of {commit:.10}", name(job)), false))
         }
     }
 }

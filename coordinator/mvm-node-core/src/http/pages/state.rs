@@ -1,7 +1,7 @@
 //! The states of jobs, attempts and pushes, in a developer's words.
 
 use maud::{Markup, Render, html};
-use mvm_queue_core::{Attempt, AttemptOutcome, JobState, generic::Job};
+use mvm_queue_core::{Attempt, AttemptOutcome, FLOW_KIND, JobState, generic::Job};
 
 use super::{layout::badge, text};
 use crate::forge::{NOT_STARTED, PushJobs, failed_dependency};
@@ -11,22 +11,27 @@ use crate::forge::{NOT_STARTED, PushJobs, failed_dependency};
 pub(super) enum Phase {
     Failed,
     GaveUp,
+    /// A deployment began, and its worker has not reported its end.
+    Unknown,
     /// The node refused to start the job.
     Error,
+    /// A newer push may have removed the commit of a deployment.
+    Held,
     Running,
     Preparing,
     Waiting,
     Cancelled,
     /// A job that it needs did not pass.
     Skipped,
-    /// Some jobs of a push could not be created, or are no longer kept.
+    /// Some jobs of a push could not be created, are no longer kept, or failed as a shard before.
     Incomplete,
     Passed,
 }
 
 impl Phase {
-    pub(super) const OF_PUSHES: [Self; 6] = [
+    pub(super) const OF_PUSHES: [Self; 7] = [
         Self::Waiting,
+        Self::Held,
         Self::Running,
         Self::Passed,
         Self::Failed,
@@ -38,6 +43,10 @@ impl Phase {
         match (job.state, job.error.as_deref()) {
             (JobState::Cancelled, Some(error)) if error.starts_with(NOT_STARTED) => Self::Error,
             (JobState::Cancelled, _) if failed_dependency(job).is_some() => Self::Skipped,
+            (JobState::Pending, _) if job.paused.is_some() && job.spec.kind != FLOW_KIND => {
+                Self::Held
+            }
+            _ if mvm_push::is_unknown(job) => Self::Unknown,
             (state, _) => state.into(),
         }
     }
@@ -45,11 +54,11 @@ impl Phase {
     pub(super) fn of_push(push: &PushJobs) -> Self {
         let incomplete = push.problem.as_ref().map(|_| Self::Incomplete);
         match push.jobs.iter().map(Self::of).chain(incomplete).min() {
-            Some(Self::Failed | Self::GaveUp | Self::Error) => Self::Failed,
+            Some(Self::Failed | Self::GaveUp | Self::Unknown | Self::Error) => Self::Failed,
             Some(Self::Running | Self::Preparing) => Self::Running,
             Some(Self::Waiting) | None => Self::Waiting,
             Some(Self::Cancelled | Self::Skipped) => Self::Cancelled,
-            Some(phase @ (Self::Incomplete | Self::Passed)) => phase,
+            Some(phase @ (Self::Held | Self::Incomplete | Self::Passed)) => phase,
         }
     }
 
@@ -57,7 +66,9 @@ impl Phase {
         match self {
             Self::Failed => "failed",
             Self::GaveUp => "gave_up",
+            Self::Unknown => "outcome_unknown",
             Self::Error => "error",
+            Self::Held => "held",
             Self::Running => "running",
             Self::Preparing => "preparing",
             Self::Waiting => "waiting",

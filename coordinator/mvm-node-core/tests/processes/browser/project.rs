@@ -39,7 +39,7 @@ impl Project {
         };
         let forge = Router::new()
             .route("/team/app.git/info/refs", get(list))
-            .fallback(async || Json(json!({ "full_name": "team/app" })));
+            .fallback(async || Json(json!({ "full_name": "team/app", "commits": [] })));
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let url = format!("http://{}/team/app", listener.local_addr().unwrap());
         runtime.spawn(axum::serve(listener, forge).into_future());

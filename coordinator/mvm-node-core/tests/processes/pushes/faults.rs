@@ -51,7 +51,7 @@ impl Team {
         });
     }
 
-    fn claim(&self, mut offer: Value) {
+    pub(super) fn claim(&self, mut offer: Value) {
         offer["worker"] = json!("w");
         wait("a job is claimed", || {
             let answer = self.post("claims", &offer);
@@ -62,7 +62,7 @@ impl Team {
         });
     }
 
-    fn end(&self, job: &str, report: &Value) {
+    pub(super) fn end(&self, job: &str, report: &Value) {
         self.post(
             &format!("jobs/{job}/finish"),
             &json!({ "token": 1, "report": report }),

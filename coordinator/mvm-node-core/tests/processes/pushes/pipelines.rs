@@ -33,7 +33,7 @@ fn tag(name: &str, after: &str) -> String {
 
 impl Team {
     /// Waits until no task can run, and the queue has passed on each end to the dependents.
-    fn settle(&self) {
+    pub(super) fn settle(&self) {
         wait("the queue is at rest", || {
             let jobs = self.all_jobs();
             let open = Vec::from_iter(jobs.iter().filter(|job| job["finished_at_ms"].is_null()));
@@ -117,6 +117,18 @@ impl Team {
             .as_str()
             .unwrap()
             .replace("https://ci.example/jobs/", "")
+    }
+
+    /// Waits until a page has all these parts, and returns it.
+    #[track_caller]
+    fn shows(&self, path: &str, parts: &[&str]) -> String {
+        wait(&parts.join(", "), || {
+            let page = self.call("GET", path, "").text();
+            match parts.iter().all(|part| page.contains(part)) {
+                true => Ok(page),
+                false => Err(page),
+            }
+        })
     }
 
     fn set_tags(&self, tags: &[(&str, &str)]) {

@@ -6,7 +6,9 @@ use super::*;
 use crate::programs::find;
 
 const OPEN: [&str; 3] = ["/api/v1/webhooks", "/health", "/ready"];
-const PAGES: [(&str, &str); 9] = [
+const PAGES: [(&str, &str); 11] = [
+    ("GET", "/targets"),
+    ("POST", "/jobs/{id}/release"),
     ("GET", "/pushes"),
     ("GET", "/jobs"),
     ("GET", "/jobs/{id}/log"),

@@ -94,7 +94,7 @@ fn a_job_waits_for_its_indirect_needs_and_gets_their_artifacts() {
 #[test]
 fn a_force_push_withdraws_only_the_commits_that_it_removes() {
     let team = team(UNPOLLED, &[("test", ""), ("ship", SHIP)]);
-    team.forge.lock().unwrap().histories = vec!["a", "ab", "abc", "ad", "ae", "1"];
+    team.forge.lock().unwrap().histories = vec!["a", "ab", "abc", "ad", "ae"];
     team.push("main", "0", "a");
     team.push("main", "a", "b");
     let [a, b] = team.take(["test a", "test b"]);
@@ -105,15 +105,13 @@ fn a_force_push_withdraws_only_the_commits_that_it_removes() {
     team.link("ship", "c", "error");
     team.rerun(&team.link("ship", "b", "error"), true);
 
-    // The same push again, another force push, an answer without a commit, and a 404.
+    // The same push again, and another force push.
     team.deliver(&(push("main", "c", "d") + " "));
-    for (before, after) in [("d", "e"), ("e", "1"), ("1", "2")] {
-        team.push("main", before, after);
-        team.run(&format!("test {after}"), &success());
-        team.deliver(&(push("main", "c", "d") + "  "));
-    }
+    team.push("main", "d", "e");
+    team.run("test e", &success());
+    team.deliver(&(push("main", "c", "d") + "  "));
     team.close(&a, &success());
-    for job in ["ship a", "ship b", "ship e", "ship 1", "ship 2"] {
+    for job in ["ship a", "ship b", "ship e"] {
         team.run(job, &success());
     }
 }
@@ -167,4 +165,58 @@ fn a_reset_withdraws_a_deployment_although_the_list_lags() {
     });
     team.move_branch("main", "a");
     team.take(["ship a"]);
+}
+
+#[test]
+fn a_hold_and_an_unknown_outcome_are_shown_until_their_release() {
+    let team = team(UNPOLLED, &[("ship", "deployment = true")]);
+    let act = |job: &str, action: &str| team.post(&format!("jobs/{job}/{action}"), &json!({}));
+    // The forge compares these without naming a commit.
+    team.forge.lock().unwrap().histories = vec!["a", "b"];
+    let [a, b] = [("0", "a"), ("a", "b")].map(|(before, after)| team.push("main", before, after));
+    let [page_a, page_b] = [&a, &b].map(|job| format!("/jobs/{job}"));
+    team.shows(&page_a, &["state held", "id=\"release\""]);
+    team.shows(&page_b, &[&page_a, "ship of aaaaaaaaaa: held"]);
+    assert_eq!(act(&b, "release").json()["type"], "urn:mvm-ci:not-held");
+
+    let jobs = team.all_jobs();
+    let compare = jobs.iter().find(|it| it["payload"]["task"] == "compare");
+    let short = format!("/queue/status/{}", id(compare.unwrap()));
+    for refused in [
+        act(&a, "retry"),
+        team.rerun(&a, true),
+        act(id(compare.unwrap()), "cancel"),
+        team.call("POST", &short, r#"{"state": "cancelled"}"#),
+    ] {
+        assert_eq!(refused.status, 409, "{}", refused.text());
+    }
+    let offered = team.post("claims", &json!({ "worker": "w" }));
+    assert_eq!(offered.json()["claims"], json!([]));
+    assert_eq!(act(&a, "release").json()["state"], "pending");
+    team.claim(json!({ "start": true }));
+    team.end(&a, &success());
+
+    team.forge.lock().unwrap().histories.clear();
+    team.run("ship b", &json!({ "report": "lost" }));
+    team.push("main", "b", "c");
+    team.take([]);
+    team.shows(
+        "/targets",
+        &[&page_a, "ship of bbbbbbbbbb: outcome unknown"],
+    );
+    assert_eq!(
+        team.call_with(
+            "POST",
+            &format!("{page_b}/release"),
+            &[("sec-fetch-site", "same-origin")],
+            ""
+        )
+        .status,
+        303
+    );
+    assert_eq!(team.job(&b)["state"], "dead");
+    assert_eq!(act(&b, "release").status, 409);
+    team.shows("/targets", &[&page_a, &page_b, "state outcome_unknown"]);
+    team.run("ship c", &success());
+    assert!(!team.shows("/targets", &[">cccccccccc<"]).contains(&page_b));
 }

@@ -18,9 +18,10 @@ fn a_rerun_of_a_shard_repeats_the_merge_and_starts_the_deployment() {
     team.push("main", "0", "a");
     let shards = ["test (1/2) a", "test (2/2) a"];
     let failed = team.take(shards);
+    let no_verdict = json!({ "report": "failed", "error": "exit code 3", "permanent": false });
     failed
         .iter()
-        .for_each(|shard| team.close(shard, &failure()));
+        .for_each(|shard| team.close(shard, &no_verdict));
     let merge = team.run("merge a", &success());
     team.take([]);
     assert_eq!(
@@ -51,6 +52,19 @@ fn a_rerun_of_a_shard_repeats_the_merge_and_starts_the_deployment() {
     let ship = team.run("ship a", &success());
     assert_eq!(team.link("ship", "a", "success"), id(&ship));
     assert_eq!(team.link("test (2/2)", "a", "success"), new[1]);
+}
+
+#[test]
+fn a_push_with_a_violation_does_not_pass_after_a_rerun() {
+    let team = team(UNPOLLED, &[("test", "shards = 2")]);
+    team.push("main", "0", "a");
+    let [bad, good] = team.take(["test (1/2) a", "test (2/2) a"]);
+    team.close(&bad, &failure());
+    team.close(&good, &success());
+    team.rerun(id(&bad), false);
+    team.run("test (1/2) a", &success());
+    assert_eq!(team.link("test (1/2)", "a", "failure"), id(&bad));
+    assert!(!team.shows("/pushes", &[id(&bad)]).contains("state passed"));
 }
 
 #[test]
