@@ -9,19 +9,23 @@ use crate::{
     cancel::cancel_replaced,
     force_push::{Comparison, unless_lagging},
     heads::{self, Head},
-    history::History,
+    history::{History, just_left},
     holds,
     keys::{is_rerun, job_key, ref_key, revision_of},
     plan::Plan,
-    repository::{NO_COMMIT, PlannedJob, Repository},
+    repository::{Forge, NO_COMMIT, PlannedJob, Repository},
     submit::{has_file_error, submit_push},
     task::pull_request_cause,
+    turns::deliberate,
 };
 
 /// The difference that is allowed for between the clocks of two nodes.
 const CLOCKS_DIFFER_MS: i64 = 600_000;
+/// The time for GitLab to create a new merge request's pipeline.
+const PIPELINE_DELAY_MS: i64 = 20_000;
 /// Their backoff gives a forge's list 3 to 7 s to catch up with its webhooks.
 pub(crate) const CONFIRMING_ATTEMPTS: i64 = 3;
+const UNCONFIRMED: &str = "waiting for the forge's list of branches to confirm the push";
 
 /// Performs a [`Task::Dispatch`] or [`Task::Reconcile`], and returns the push's jobs.
 pub(crate) async fn dispatch(
@@ -39,15 +43,10 @@ pub(crate) async fn dispatch(
     );
     let mut commits = BTreeSet::from([push.revision.clone()]);
     commits.extend(recorded.as_ref().map(|it| it.commit.clone()));
-    commits.extend(
-        world
-            .unfinished(push)
-            .await?
-            .iter()
-            .map(|job| revision_of(job).to_owned()),
-    );
+    let unfinished = world.unfinished(push).await?;
+    commits.extend(unfinished.iter().map(|job| revision_of(job).to_owned()));
     let history = History::read(world, push, received, commits).await?;
-    let asked = head(world, repository, push, &history).await;
+    let (listed, asked) = (world.now(), head(world, repository, push, &history).await);
     let head = match asked.clone() {
         // Otherwise the push is unconfirmed, late or a reset, and must wait for the answer.
         Err(problem) if !is_reconcile && !history.has_left(&push.revision) => {
@@ -58,6 +57,17 @@ pub(crate) async fn dispatch(
     };
     let is_head = |commit: &str| head.as_deref() == Some(commit);
     if is_reconcile && !is_head(&push.revision) {
+        // The list lags, or the branch is back and may lack its former commits.
+        if push.revision == NO_COMMIT && !push.fork {
+            if attempt <= CONFIRMING_ATTEMPTS {
+                return Err(UNCONFIRMED.into());
+            }
+            let waiting = world.undeployed(push).await?;
+            if !waiting.is_empty() {
+                let commits = waiting.iter().map(|job| revision_of(job).to_owned());
+                holds::doubt(world, id, push.clone(), commits.collect()).await?;
+            }
+        }
         return abandon(world, repository, id, attempt, push).await;
     }
     let started = recorded.as_ref().filter(|it| it.task.is_some());
@@ -73,6 +83,7 @@ pub(crate) async fn dispatch(
         && head.is_some()
         && head != push.before
         && !is_head(NO_COMMIT)
+        && push.before.as_ref() != Some(&push.revision)
         && follows(world, id, push, started).await?;
     let mut plan = match is_current || is_next {
         true => plan(world, repository, id, push).await?,
@@ -97,10 +108,20 @@ pub(crate) async fn dispatch(
             && started.is_some_and(|it| !is_head(&it.commit))
             && history.has_left(&push.revision);
         if (is_reset || is_unlisted) && attempt <= CONFIRMING_ATTEMPTS {
-            return Err("waiting for the forge's list of branches to confirm the push".into());
+            return Err(UNCONFIRMED.into());
         }
     }
     let last = started.map(|it| it.commit.as_str());
+    // Only a later push back to the commit shows that the list is not simply out of date.
+    if deploys
+        && is_head(&push.revision)
+        && history.has_left(&push.revision)
+        && started.is_none_or(|it| !is_head(&it.commit) || it.task.as_ref() == Some(id))
+        && let Some((left, event)) = just_left(world, push, listed).await?
+        && (is_reconcile || left > *id || push.before.as_deref() != last.or(Some(&event.revision)))
+    {
+        return Err(UNCONFIRMED.into());
+    }
     let newest = waiting.iter().find(|job| !is_rerun(job)).map(revision_of);
     let before =
         match is_head(&push.revision) && (is_reconcile || !history.has_left(&push.revision)) {
@@ -109,7 +130,8 @@ pub(crate) async fn dispatch(
             false => push.before.as_deref(),
         };
     // A rerun is deliberate if it follows this task, or an earlier report of the same push.
-    let is_concerned = |job: &Job| !(is_rerun(job) && (job.id > *id || before != last));
+    let reruns = deliberate(world, push, &unfinished).await?;
+    let is_concerned = |job: &Job| !(reruns.contains(&job.id) && (job.id > *id || before != last));
     let mut comparison = Comparison::default();
     if before.is_some_and(|it| it != NO_COMMIT) && push.revision != NO_COMMIT {
         let change = Push {
@@ -167,13 +189,14 @@ pub(crate) async fn dispatch(
         Some(owner) if owner != *id => {
             // A branch may be without a job file, but its pull request may not.
             if let Some(path) = &repository.jobs_file
+                && push.pull_request.is_some()
                 && plan.job(path).is_some()
                 && (attempt > 1 || !has_file_error(world, push, path).await?)
             {
                 plan.jobs.retain(|job| job.name == *path);
                 submit_push(world, repository, id, push, &plan, |_| true).await?;
             }
-            return join(world, &owner, push).await;
+            return join(world, repository, &owner, push).await;
         }
         Some(_) if !plan.jobs.is_empty() => {}
         _ => return Ok(Vec::new()),
@@ -199,6 +222,8 @@ async fn has_moved(
     let push = task.push();
     let is_request = push.pull_request.is_some();
     Ok(match recorded {
+        #[cfg(test)]
+        _ if world.has_bug(crate::world::Bug::DeploysUnmovedRefs) => true,
         Some(head) if head.task.as_ref() == Some(id) => !head.tests_only,
         // A poll would find this change, but for the record that the event leaves.
         Some(head) if head.commit != push.revision && !repository.poll_interval.is_zero() => true,
@@ -264,14 +289,35 @@ async fn follows(
 }
 
 /// Returns the jobs that another task has started for the commit, and notes their pull request.
-async fn join(world: &dyn World, owner: &JobId, push: &Push) -> Result<Vec<JobId>, String> {
+async fn join(
+    world: &dyn World,
+    repository: &Repository,
+    owner: &JobId,
+    push: &Push,
+) -> Result<Vec<JobId>, String> {
     if let Some(number) = push.pull_request {
         let marker = Task::marker(push, &format!("pull/{number}"));
         world
             .submit(marker.spec(&pull_request_cause(owner)))
             .await?;
     }
-    world.started_by(owner).await
+    let jobs = world.started_by(owner).await?;
+    // GitLab shows a request's own pipeline, which may be newer than the statuses.
+    if let (Forge::GitLab, Some(number)) = (repository.forge, push.pull_request) {
+        for job in &jobs {
+            let latest = world.replacement(push, job).await?;
+            if let Some(check) = world
+                .check_of(latest.as_ref().map_or(job, |it| &it.id))
+                .await?
+            {
+                let cause = format!("request {number} {}", check.job);
+                let mut report = Task::Report(check).spec(&cause);
+                report.run_after_ms = Some(UnixMillis(world.now().0 + PIPELINE_DELAY_MS));
+                world.submit(report).await?;
+            }
+        }
+    }
+    Ok(jobs)
 }
 
 /// Returns the task that submits the commit's jobs, and records it. Returns nothing for a commit

@@ -9,9 +9,9 @@ use mvm_queue_core::{
 
 use crate::{
     Push, Task, World,
-    keys::{is_rerun, key_in, ref_key, revision_of},
+    keys::{key_in, ref_key, revision_of},
     results::is_unknown,
-    task::key,
+    task::key, turns::deliberate,
 };
 
 /// The first version of the queue's schema with which every member knows these tasks.
@@ -56,12 +56,12 @@ pub(crate) async fn changes(
     push: &Push,
     job: &JobId,
     commit: &str,
-    is_rerun: bool,
+    is_forced: bool,
 ) -> Result<Vec<Change>, String> {
     let mut awaited = Vec::new();
     for (task, event) in undecided(world, push, commit).await? {
-        // A rerun that follows the task is deliberate.
-        if !(is_rerun && *job > task)
+        // A forced rerun that follows the task is deliberate.
+if !(is_forced && *job > task)
             && world
                 .of_key(key(&[&release_cause(job, &event)]))
                 .await?
@@ -112,7 +112,7 @@ pub(crate) async fn resume(
         if world
             .get(awaited)
             .await?
-            .is_some_and(|it| it.state == JobState::Dead)
+            .is_none_or(|it| it.state != JobState::Completed)
         {
             return Ok(());
         }
@@ -184,7 +184,8 @@ pub async fn release(world: &dyn World, id: &JobId) -> Result<Result<(), Refusal
 
 /// Returns whether the job is in doubt.
 async fn hold(world: &dyn World, push: &Push, job: &Job) -> Result<bool, String> {
-    let changes = changes(world, push, &job.id, revision_of(job), is_rerun(job)).await?;
+    let forced = deliberate(world, push, std::slice::from_ref(job)).await?;
+let changes = changes(world, push, &job.id, revision_of(job), !forced.is_empty()).await?;
     if changes.is_empty() {
         return Ok(false);
     }

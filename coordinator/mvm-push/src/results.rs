@@ -131,13 +131,15 @@ pub(crate) async fn status_of(world: &dyn World, job: Option<&Job>) -> Result<St
     Ok(match job.state {
         JobState::Pending
             if is_unclaimed
-                && !labels.is_empty()
                 && world
                     .of_key(key(&[&no_host_cause(&job.id)]))
                     .await?
                     .is_some() =>
         {
-            Status::Error(format!("{NOT_STARTED}no host has {}", listed(labels)))
+            Status::Error(match labels.is_empty() {
+                true => format!("{NOT_STARTED}all hosts are for untrusted jobs; add a worker"),
+                false => format!("{NOT_STARTED}no host has {}", listed(labels)),
+            })
         }
         JobState::InProgress if is_unknown(job) => Status::Error(format!(
             "Outcome unknown. It holds its target until its time limit, or: mvm-ci job release {}",
