@@ -13,7 +13,7 @@ use crate::{
     cron::Missed,
     effect::{Effect, Outcome},
     id::{FencingToken, JobId, RequestId, UnixMillis},
-    job::{AttemptOutcome, JobSpec},
+    job::{AttemptOutcome, Confinement, JobSpec},
     limits::{ERROR_BYTES_MAX, Invalid, RESULT_BYTES_MAX, at_most, nesting, text},
 };
 
@@ -116,8 +116,14 @@ pub enum Change {
         /// Whether the work begins at once, without [`Change::Start`].
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         start: bool,
+        /// The length of the leases. Without it, each leader applies its own setting.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lease_ms: Option<u64>,
+        /// The jobs that it is trusted with.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        confined_to: Confinement,
     },
-    /// Starts the attempt.
+    /// Starts the attempt, unless it is a deployment that was cancelled.
     Start {
         /// The job's id.
         job: JobId,
@@ -171,7 +177,8 @@ pub enum Change {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         keep_frames: Option<NonZeroU64>,
     },
-    /// Pauses a pending job, or asks a workflow's worker to release it for a pause.
+    /// Pauses a pending job, or asks a workflow's worker to release it for a pause. A claimed
+    /// deployment is paused if it returns to pending without a start.
     Pause {
         /// The job's id.
         job: JobId,
@@ -531,17 +538,17 @@ impl Change {
                 slots,
                 labels,
                 kinds,
-                start: false,
+                start,
+                confined_to,
                 ..
-            } => serde_json::json!(["claim", worker, slots, labels, kinds]),
-            Self::Claim {
-                worker,
-                slots,
-                labels,
-                kinds,
-                start: true,
-                ..
-            } => serde_json::json!(["claim and start", worker, slots, labels, kinds]),
+            } => {
+                let name = if *start { "claim and start" } else { "claim" };
+                let offer = serde_json::json!([name, worker, slots, labels, kinds]);
+                match confined_to.is_empty() {
+                    true => offer,
+                    false => serde_json::json!([offer, confined_to]),
+                }
+            }
             // The first tick is computed by the node.
             Self::SetSchedule {
                 name,

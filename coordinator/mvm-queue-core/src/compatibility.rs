@@ -1,4 +1,4 @@
-//! Requests in a cluster that still has nodes of release b3ee9370, or its schema.
+//! Requests in a cluster that still has nodes of an earlier release, or its schema.
 
 use std::collections::BTreeMap;
 
@@ -7,24 +7,49 @@ use crate::{
     effect::{Effect, Outcome},
     query::{Answer, Query},
     refusal::Refusal,
+    sql::{RECORDS_VERSION, SERVING_VERSION_MIN, VERSION},
 };
 
 impl Change {
-    /// Returns whether this change needs the current schema, and a leader that knows it.
-    pub fn needs_upgrade(&self) -> bool {
+    /// Returns the first version of the schema whose leaders know this change.
+    pub fn version(&self) -> i64 {
         match self {
-            Self::All { changes } => changes.iter().any(Self::needs_upgrade),
-            other => matches!(
-                other,
-                Self::LogChunks { .. } | Self::Delete { .. } | Self::SetRecord { .. }
-            ),
+            Self::All { changes } => changes.iter().map(Self::version).max().unwrap_or(0),
+            Self::Claim {
+                lease_ms,
+                confined_to,
+                ..
+            } if lease_ms.is_some() || !confined_to.is_empty() => VERSION,
+            Self::LogChunks { .. } | Self::Delete { .. } | Self::SetRecord { .. } => {
+                RECORDS_VERSION
+            }
+            _ => SERVING_VERSION_MIN,
+        }
+    }
+
+    /// Removes the fields of version 6. A confined claim then asks for a kind that no job has.
+    pub fn downgrade_claims(&mut self) {
+        match self {
+            Self::All { changes } => changes.iter_mut().for_each(Self::downgrade_claims),
+            Self::Claim {
+                kinds,
+                lease_ms,
+                confined_to,
+                ..
+            } => {
+                *lease_ms = None;
+                if !std::mem::take(confined_to).is_empty() {
+                    *kinds = [String::new()].into();
+                }
+            }
+            _ => {}
         }
     }
 }
 
 impl Command {
-    /// Replaces a command that [needs the upgrade](Change::needs_upgrade) by several older changes
-    /// with the same effect, or refuses it. Its outcome is their [`Effect::last_outcome`].
+    /// Replaces a command of [version](Change::version) 5 by several older changes with the same
+    /// effect, or refuses it. Its outcome is their [`Effect::last_outcome`].
     pub fn fallback(self) -> Result<Self, Refusal> {
         let Change::LogChunks {
             job,
@@ -63,10 +88,27 @@ impl Effect {
 }
 
 impl Query {
-    /// Returns the answer before the upgrade, if this query reads a table that the upgrade adds.
-    pub fn fallback(&self) -> Option<Answer> {
-        matches!(self, Self::Records { .. }).then(|| Answer::Records {
-            records: BTreeMap::new(),
-        })
+    /// Returns the first version of the schema whose leaders know this query.
+    pub const fn version(&self) -> i64 {
+        match self {
+            Self::Record { .. } | Self::SchemaVersion | Self::Lanes { .. } | Self::Find { .. } => {
+                VERSION
+            }
+            Self::Ready { confined_to, .. } if !confined_to.is_empty() => VERSION,
+            Self::Records { .. } => RECORDS_VERSION,
+            _ => SERVING_VERSION_MIN,
+        }
+    }
+
+    /// Returns the answer, if it follows from the schema's version alone.
+    pub fn fallback(&self, version: i64) -> Option<Answer> {
+        let records = BTreeMap::new();
+        match self {
+            Self::SchemaVersion => Some(Answer::SchemaVersion { version }),
+            Self::Records { .. } | Self::Record { .. } => {
+                (version < RECORDS_VERSION).then_some(Answer::Records { records })
+            }
+            _ => None,
+        }
     }
 }

@@ -53,7 +53,7 @@ pub enum Effect {
     },
     /// The attempt has ended.
     Ended {
-        /// The job's new state.
+        /// The job's new state: still `in_progress` if a deployment's outcome is unknown.
         state: JobState,
         /// The job's wait condition, if it is pending.
         waits_for: Option<WaitsFor>,
@@ -207,4 +207,10 @@ pub struct Claim<J = Value> {
     pub submitted_on: u64,
     /// The job's specification.
     pub spec: JobSpec<J>,
+    /// The length of the lease, if it is stored. Every leader then honours it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_ms: Option<u64>,
+    /// Whether the attempt outlasts its lease once it has started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_deployment: bool,
 }

@@ -44,7 +44,7 @@ forms! {
 }
 forms! {
     Claim, RawClaim: spec;
-    job, token, submitted_on
+    job, token, submitted_on, lease_ms, is_deployment
 }
 forms! {
     StoredSchedule, RawStoredSchedule: spec;

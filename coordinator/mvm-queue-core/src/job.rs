@@ -17,6 +17,14 @@ pub const FETCH_KIND: &str = "fetch";
 /// The kind of a job that executes a workflow: it has a journal and an inbox besides.
 pub const FLOW_KIND: &str = "flow";
 
+/// Label sets, one of which a job's labels must include. An empty list confines nothing.
+pub type Confinement = Vec<BTreeSet<String>>;
+
+/// Returns whether a [`Confinement`] permits a job with these labels.
+pub fn is_within(labels: &BTreeSet<String>, confined_to: &[BTreeSet<String>]) -> bool {
+    confined_to.is_empty() || confined_to.iter().any(|set| set.is_subset(labels))
+}
+
 /// Where a job stands.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]

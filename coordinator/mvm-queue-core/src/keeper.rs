@@ -40,12 +40,15 @@ const WALL_CHECK: Duration = Duration::from_secs(1);
 /// How long chunks of a module are kept that nobody deploys.
 const UPLOAD_AGE: Duration = Duration::from_secs(24 * 3_600);
 
+/// The pause before the lease of a deployment with an unknown outcome expires again, to no effect.
+const UNKNOWN_REPEAT: Duration = Duration::from_secs(24 * 3_600);
+
 /// How the leader keeps time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct KeeperConfig {
     /// The node, for jobs of schedules.
     pub node: u64,
-    /// How long a lease lasts without renewal. Longer than an election, or a paused leader ends what is alive.
+    /// The length of a lease whose claim has stored none. It must be longer than an election.
     pub lease: Duration,
     /// How long beyond its timeout an attempt may go on: ending it in time is its worker's duty.
     pub timeout_grace: Duration,
@@ -94,6 +97,7 @@ enum Watch {
         token: FencingToken,
         renewals: u64,
         timeout_ms: Option<u64>,
+        length: Duration,
         lease_at: Duration,
         timeout_at: Option<Duration>,
         cancel_at: Option<Duration>,
@@ -216,6 +220,7 @@ impl Keeper {
                 started,
                 timeout_ms,
                 cancel,
+                lease_ms,
                 ..
             } => {
                 let (known_renewals, lease_at, timeout_at, cancel_at) = match known {
@@ -228,16 +233,14 @@ impl Keeper {
                     }) => (Some(renewals), lease_at, timeout_at, cancel_at),
                     Some(Watch::Rest { .. }) | None => (None, now, None, None),
                 };
+                let length = self.lease_length(*lease_ms);
                 let same = known_renewals == Some(*renewals);
                 Some(Watch::Lease {
                     token: *token,
                     renewals: *renewals,
                     timeout_ms: *timeout_ms,
-                    lease_at: if same {
-                        lease_at
-                    } else {
-                        now + self.config.lease
-                    },
+                    length,
+                    lease_at: if same { lease_at } else { now + length },
                     timeout_at: timeout_at
                         .or_else(|| started.then(|| self.timeout_at(*timeout_ms, now)).flatten()),
                     cancel_at: cancel_at.or_else(|| cancel.then(|| now + self.config.cancel_grace)),
@@ -259,6 +262,10 @@ impl Keeper {
             | KeeperFact::Settling { .. }
             | KeeperFact::Schedule { .. } => None,
         }
+    }
+
+    fn lease_length(&self, stored_ms: Option<u64>) -> Duration {
+        stored_ms.map_or(self.config.lease, Duration::from_millis)
     }
 
     fn timeout_at(&self, timeout_ms: Option<u64>, now: Duration) -> Option<Duration> {
@@ -337,11 +344,13 @@ impl Keeper {
             (Change::Claim { start, .. }, Effect::Claimed { claims }) => {
                 for claim in claims {
                     let timeout_ms = claim.spec.timeout_ms;
+                    let length = self.lease_length(claim.lease_ms);
                     let watch = Watch::Lease {
                         token: claim.token,
                         renewals: 0,
                         timeout_ms,
-                        lease_at: now + self.config.lease,
+                        length,
+                        lease_at: now + length,
                         timeout_at: timeout_ms
                             .filter(|_| *start)
                             .map(|millis| self.times_out(millis, now)),
@@ -376,16 +385,32 @@ impl Keeper {
                 self.adjust(job, Some(*token), |watch| {
                     if let Watch::Lease {
                         renewals: known,
+                        length,
                         lease_at,
                         cancel_at,
                         ..
                     } = watch
                     {
-                        *lease_at = now + config.lease;
+                        *lease_at = now + *length;
                         *known = (*known).max(*renewals);
                         if *cancel {
                             cancel_at.get_or_insert(now + config.cancel_grace);
                         }
+                    }
+                });
+            }
+            // A deployment's outcome is unknown. Its time limit and a cancellation still count.
+            (Change::Finish { .. }, Effect::Ended { state, .. }) if state.is_held() => {}
+            (Change::Expire { job, token, cause }, Effect::Ended { state, .. })
+                if state.is_held() =>
+            {
+                self.adjust(job, Some(*token), |watch| {
+                    if let Watch::Lease {
+                        renewals, lease_at, ..
+                    } = watch
+                        && matches!(cause, Expiry::Lease { renewals: seen } if seen == renewals)
+                    {
+                        *lease_at = now + UNKNOWN_REPEAT;
                     }
                 });
             }

@@ -54,6 +54,8 @@
 //!   `O(S log n)` for `S` pairs of kind and label set.
 //! - **A key's limit holds** among the jobs that workers hold. Within each pair of kind and label
 //!   set, the highest priority and then the oldest goes first.
+//! - **A started deployment is not lost.** It stays in progress until its worker reports, or until
+//!   its time limit or a cancellation makes it dead ([`OUTCOME_UNKNOWN`]).
 //! - **No cycles.** A job depends on jobs that exist when it is submitted, and its dependencies
 //!   never change.
 //! - **Every step is bounded**: commands, logs, results, and how much one command does.
@@ -82,6 +84,7 @@ mod job;
 mod keeper;
 mod limits;
 mod model;
+mod push;
 mod query;
 mod raw_json;
 mod refusal;
@@ -104,8 +107,8 @@ pub use self::{
     },
     id::{FencingToken, JobId, RequestId, UnixMillis},
     job::{
-        Attempt, AttemptOutcome, Concurrency, DependencyFailure, FETCH_KIND, FLOW_KIND, JobState,
-        WaitsFor,
+        Attempt, AttemptOutcome, Concurrency, Confinement, DependencyFailure, FETCH_KIND,
+        FLOW_KIND, JobState, WaitsFor, is_within,
     },
     keeper::{Keeper, KeeperConfig, Retention},
     limits::{
@@ -118,7 +121,11 @@ pub use self::{
         validate_append, validate_chunk, validate_message, validate_module, validate_module_chunk,
         validate_offer, validate_reason, validate_record,
     },
-    model::Queue,
+    model::{Queue, count_ready},
+    push::{
+        Lookup, OUTCOME_UNKNOWN, PUSH_KIND, deployment_key, is_deployment, is_reserved_key,
+        push_key,
+    },
     query::{
         Answer, Cursor, Execution, FRAMES_BYTES_MAX, FRAMES_PAGE_MAX, Filter, Frame, KeeperFact,
         LogChunk, Module, Order, PAGE_BYTES_MAX, PAGE_MAX, PAGE_SCAN_MAX, Query,

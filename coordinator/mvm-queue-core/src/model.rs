@@ -24,7 +24,11 @@ use crate::{
     refusal::Refusal,
 };
 
-use self::flow::{Uploads, Workflow};
+pub use self::answer::count_ready;
+use self::{
+    flow::{Uploads, Workflow},
+    lease::is_ready_for,
+};
 
 /// The model of the queue. What nodes run is [`crate::sql`].
 #[derive(Clone, Debug, Default)]
@@ -59,6 +63,7 @@ pub struct Queue {
 pub(crate) struct Entry {
     pub(crate) job: Job,
     pub(crate) spec_digest: String,
+    lease_ms: Option<u64>,
     pub(crate) attempts: BTreeMap<FencingToken, Attempt>,
     pub(crate) logs: BTreeMap<FencingToken, Vec<LogChunk>>,
     /// What only a workflow has.
@@ -137,9 +142,12 @@ impl Queue {
                 labels,
                 kinds,
                 start,
+                lease_ms,
+                confined_to,
             } => {
                 let slots = (*slots).clamp(1, SLOTS_MAX);
-                let effect = self.claim(*node, worker, slots, labels, kinds, at);
+                let fits = |job: &Job| is_ready_for(job, labels, kinds, confined_to);
+                let effect = self.claim(*node, worker, slots, fits, *lease_ms, at);
                 if *start && let Effect::Claimed { claims } = &effect {
                     for claim in claims {
                         self.start(&claim.job, claim.token, at)?;

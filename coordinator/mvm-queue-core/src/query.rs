@@ -10,7 +10,8 @@ use crate::{
     command::Stream,
     cron::Missed,
     id::{FencingToken, JobId, UnixMillis},
-    job::{Attempt, Job, JobSpec, JobState},
+    job::{Attempt, Confinement, Job, JobSpec, JobState},
+    push::Lookup,
     raw_json::RawJson,
 };
 
@@ -65,6 +66,9 @@ pub enum Query {
         labels: BTreeSet<String>,
         /// The kinds it can do; empty means any.
         kinds: BTreeSet<String>,
+        /// The jobs that it is trusted with.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        confined_to: Confinement,
     },
     /// The attempts at a job, the first one first.
     Attempts {
@@ -129,6 +133,29 @@ pub enum Query {
     Records {
         /// The set's name.
         set: String,
+    },
+    /// One record, as a set that has at most this one.
+    Record {
+        /// The set's name.
+        set: String,
+        /// The record's key.
+        key: String,
+    },
+    /// The version of the schema whose rules apply.
+    SchemaVersion,
+    /// The label sets that have ready jobs.
+    Lanes {
+        /// The kind of the jobs.
+        kind: String,
+    },
+    /// A page of the jobs of pushes, newest first. Only [`PAGE_BYTES_MAX`] or the end shortens it.
+    Find {
+        /// The selection.
+        lookup: Lookup,
+        /// Continue after the job that this cursor names.
+        after: Option<Cursor>,
+        /// The page size, up to [`PAGE_MAX`].
+        limit: u32,
     },
 }
 
@@ -270,6 +297,16 @@ pub enum Answer {
         /// The values by key.
         records: BTreeMap<String, String>,
     },
+    /// The answer to [`Query::SchemaVersion`].
+    SchemaVersion {
+        /// The version.
+        version: i64,
+    },
+    /// The answer to [`Query::Lanes`].
+    Lanes {
+        /// The label sets in their order, each with its number of ready jobs.
+        lanes: Vec<(BTreeSet<String>, u64)>,
+    },
 }
 
 crate::tagged_serde!(Answer by answer {
@@ -389,6 +426,9 @@ pub enum KeeperFact {
         timeout_ms: Option<u64>,
         /// Whether its worker is to stop.
         cancel: bool,
+        /// The length that the claim has stored.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lease_ms: Option<u64>,
     },
     /// A job backs off after a failure.
     Backoff {

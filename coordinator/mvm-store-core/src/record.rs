@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, fmt};
 use serde::{Deserialize, Serialize};
 
 /// The version of the log entries and messages that this program understands. Release b3ee9370
-/// and earlier ones have no record, and count as 0.
-pub(crate) const VERSION: u32 = 1;
+/// and earlier ones have no record, and count as 0. Release e267d37b has 1.
+pub(crate) const VERSION: u32 = 2;
 
 /// The addresses of members, by number.
 pub type Addresses = BTreeMap<u64, Address>;
@@ -73,8 +73,8 @@ impl Listing {
 pub struct Record {
     /// The number of changes. Of two committed records, the greater revision is the newer one.
     pub revision: u64,
-    /// Every member understands this [`VERSION`].
-    pub(crate) version: u32,
+    /// Every member understands this version.
+    pub version: u32,
     pub(crate) listings: BTreeMap<u64, Listing>,
 }
 

@@ -2,6 +2,8 @@
 
 #![allow(missing_docs, reason = "each type links to its documented counterpart")]
 
+mod queries;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,11 +14,12 @@ pub use mvm_node_core::store::{
 };
 use mvm_node_core::{
     consensus as raw,
-    store::{Store as _, propose_compatibly, read_compatibly},
+    store::{Store as _, propose_compatibly},
 };
 use mvm_queue::{Answer, Command, Query};
-use mvm_queue_core::{Command as RawCommand, Query as RawQuery};
+use mvm_queue_core::{Command as RawCommand, Query as RawQuery, sql::SERVING_VERSION_MIN};
 
+use self::queries::read_compatibly;
 use crate::{
     consensus::{Barrier, Proposal, Reading, Unavailable},
     join::Standing,
@@ -131,14 +134,15 @@ impl<S: Store> mvm_node_core::store::Store for StoreAdapter<S> {
     delegate_store!();
 
     async fn propose(&self, command: RawCommand, deadline: Deadline) -> raw::Proposal {
-        propose_compatibly(command, |command| self.0.propose(command.into(), deadline)).await
+        let propose = |command: RawCommand| self.0.propose(command.into(), deadline);
+        let read = |query| self.read(Barrier::Linearizable, query, deadline);
+        propose_compatibly(SERVING_VERSION_MIN, command, propose, read).await
     }
 
     async fn propose_forwarded(&self, command: RawCommand, deadline: Deadline) -> raw::Proposal {
-        propose_compatibly(command, |command| {
-            self.0.propose_forwarded(command.into(), deadline)
-        })
-        .await
+        let propose = |command: RawCommand| self.0.propose_forwarded(command.into(), deadline);
+        let read = |query| self.read_forwarded(query, deadline);
+        propose_compatibly(SERVING_VERSION_MIN, command, propose, read).await
     }
 
     async fn read(&self, barrier: Barrier, query: RawQuery, deadline: Deadline) -> raw::Reading {

@@ -9,7 +9,8 @@ use futures_util::future::BoxFuture;
 use mvm_exec::Isolation;
 use mvm_job::Machines;
 pub use mvm_node_core::worker::{Directive, Failure, Update};
-use mvm_queue_core::{Claim, FencingToken, JobId, JobSpec, RawClaim, RequestId};
+use mvm_queue::Claim;
+use mvm_queue_core::{FencingToken, JobId, JobSpec, RawClaim, RequestId};
 
 pub fn kinds(machines: Option<&Machines>) -> BTreeSet<String> {
     mvm_node_core::worker::kinds(machines.cloned().map(Into::into).as_ref())

@@ -1,7 +1,8 @@
 //! Conversions between the released enums and the product's, which have more variants.
 
 /// Defines an enum with conversions from and to the product's enum of the same name. `as` names
-/// the function that converts a field in both directions.
+/// the function that converts a field in both directions. After `+` come later fields, which are
+/// dropped or get their defaults.
 ///
 /// The conversion from the product's enum panics on a later variant. None reaches it: a released
 /// request has a released response, and `mvm-node` passes no later request to a user's store.
@@ -9,7 +10,7 @@ macro_rules! released_enum {
     ($(#[$meta:meta])* pub enum $name:ident {
         $($variant:ident $({
             $($(#[$field_meta:meta])* $field:ident: $type:ty $(as $convert:ident)?),* $(,)?
-        })?,)*
+        } $(+ $later:ident)*)?,)*
     }) => {
         $(#[$meta])*
         pub enum $name {
@@ -19,8 +20,9 @@ macro_rules! released_enum {
         impl From<mvm_queue_core::$name> for $name {
             fn from(source: mvm_queue_core::$name) -> Self {
                 match source {
-                    $(mvm_queue_core::$name::$variant $({ $($field),* })? =>
+                    $(mvm_queue_core::$name::$variant $({ $($field,)* $($later: _,)* })? =>
                         Self::$variant $({ $($field $(: $convert($field))?),* })?,)*
+                    #[allow(unreachable_patterns, reason = "some enums only have later fields")]
                     _ => unreachable!("a later variant of {}", stringify!($name)),
                 }
             }
@@ -30,7 +32,9 @@ macro_rules! released_enum {
             fn from(source: $name) -> Self {
                 match source {
                     $($name::$variant $({ $($field),* })? =>
-                        Self::$variant $({ $($field $(: $convert($field))?),* })?,)*
+                        Self::$variant $({
+                            $($field $(: $convert($field))?,)* $($later: Default::default(),)*
+                        })?,)*
                 }
             }
         }

@@ -19,7 +19,7 @@ impl Keeper {
     }
 
     pub fn elected(&mut self, facts: &[KeeperFact], now: Duration) {
-        self.0.elected(facts, now);
+        self.0.elected(&convert_list(facts.to_vec()), now);
     }
 
     pub fn deposed(&mut self) {
@@ -39,7 +39,7 @@ impl Keeper {
     }
 
     pub fn sync(&mut self, facts: &[KeeperFact], now: Duration) {
-        self.0.sync(facts, now);
+        self.0.sync(&convert_list(facts.to_vec()), now);
     }
 
     pub fn applied(&mut self, command: &Command, outcome: &Outcome, now: Duration) {

@@ -33,7 +33,7 @@ released_enum! {
             kinds: BTreeSet<String>,
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             start: bool,
-        },
+        } + lease_ms + confined_to,
         Start { job: JobId, token: FencingToken },
         Renew { job: JobId, token: FencingToken },
         Log {
@@ -131,7 +131,7 @@ released_enum! {
         JobOfKey { idempotency_key: String },
         List { after: Option<Cursor>, limit: u32, order: Order, filter: Filter },
         Stats,
-        Ready { labels: BTreeSet<String>, kinds: BTreeSet<String> },
+        Ready { labels: BTreeSet<String>, kinds: BTreeSet<String> } + confined_to,
         Attempts { job: JobId },
         Log { job: JobId, token: FencingToken, from: u32, limit: u32 },
         Schedules,

@@ -5,8 +5,8 @@
 use std::fmt;
 
 use mvm_queue_core::{
-    Attempt, Claim, Cursor, Execution, FencingToken, Frame, Hex, Job, JobId, JobState, KeeperFact,
-    LogChunk, Message, Module, StoredSchedule, UnixMillis, WaitsFor,
+    Attempt, Backoff, Cursor, Execution, FencingToken, Frame, Hex, Job, JobId, JobSpec, JobState,
+    LogChunk, Message, Module, RawClaim, StoredSchedule, UnixMillis, WaitsFor,
 };
 use serde::{Deserialize, Serialize};
 
@@ -105,13 +105,66 @@ released_enum! {
         Attempts { attempts: Vec<Attempt> },
         Log { chunks: Vec<LogChunk> },
         Schedules { schedules: Vec<StoredSchedule> as convert_list },
-        Keeper { facts: Vec<KeeperFact> },
+        Keeper { facts: Vec<KeeperFact> as convert_list },
         Execution { execution: Option<Execution> },
         Frames { frames: Vec<Frame> },
         Inbox { messages: Vec<Message> as convert_list },
         Modules { modules: Vec<Module> },
         Module { module: Option<Module> },
         Chunk { chunk: Option<Hex> },
+    }
+}
+
+released_enum! {
+    /// A fact that the leader must track: see [`mvm_queue_core::KeeperFact`].
+    #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+    #[serde(tag = "fact", rename_all = "snake_case")]
+    pub enum KeeperFact {
+        Lease {
+            job: JobId,
+            token: FencingToken,
+            renewals: u64,
+            started: bool,
+            timeout_ms: Option<u64>,
+            cancel: bool,
+        } + lease_ms,
+        Backoff { job: JobId, token: FencingToken, failures: u32, backoff: Backoff },
+        RunAfter { next_ms: Option<UnixMillis> },
+        Settling { more: bool },
+        Schedule { schedule: Box<StoredSchedule> },
+    }
+}
+
+/// A job as its worker gets it: see [`mvm_queue_core::Claim`].
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Claim {
+    pub job: JobId,
+    pub token: FencingToken,
+    pub submitted_on: u64,
+    pub spec: JobSpec,
+}
+
+impl From<RawClaim> for Claim {
+    fn from(claim: RawClaim) -> Self {
+        Self {
+            job: claim.job,
+            token: claim.token,
+            submitted_on: claim.submitted_on,
+            spec: claim.spec.into(),
+        }
+    }
+}
+
+impl From<Claim> for RawClaim {
+    fn from(claim: Claim) -> Self {
+        Self {
+            job: claim.job,
+            token: claim.token,
+            submitted_on: claim.submitted_on,
+            spec: claim.spec.into(),
+            lease_ms: None,
+            is_deployment: false,
+        }
     }
 }
 

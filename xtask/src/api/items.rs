@@ -61,6 +61,8 @@ pub(super) fn missing(old: &BTreeSet<String>, new: &BTreeSet<String>) -> Vec<Str
     let split = |line: &String| match line.split_once(IMPLEMENTS) {
         Some((path, traits)) => traits
             .split(" | ")
+            // Every type converts from itself.
+            .filter(|name| *name != format!("From<{path}>"))
             .map(|name| format!("{path}{IMPLEMENTS}{name}"))
             .collect(),
         None => vec![line.clone()],

@@ -128,6 +128,8 @@ impl QueueMetrics {
                     self.claimed(command.at, *node, claim);
                 }
             }
+            // The attempt of a deployment whose outcome is unknown has not ended.
+            (_, Effect::Ended { state, .. }) if state.is_held() => {}
             (Change::Finish { job, report, .. }, Effect::Ended { state, .. }) => {
                 self.attempt(report.outcome());
                 self.ended(command.at, job, *state);

@@ -4,7 +4,7 @@
 //! Payloads, results, errors and output are never logged.
 
 use mvm_queue_core::{Change, Command, Effect, Outcome};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use crate::metrics::Metrics;
 
@@ -47,6 +47,11 @@ fn log(node: u64, request: &str, change: &Change, effect: &Effect) {
             }
         }
         (Change::Start { job, token }, _) => info!(node, request, %job, %token, "job started"),
+        (Change::Finish { job, .. } | Change::Expire { job, .. }, Effect::Ended { state, .. })
+            if state.is_held() =>
+        {
+            warn!(node, request, %job, "a deployment has lost its worker; its outcome is unknown");
+        }
         (Change::Finish { job, token, report }, Effect::Ended { state, .. }) => {
             let outcome = report.outcome().as_str();
             info!(node, request, %job, %token, outcome, %state, "attempt ended");

@@ -36,7 +36,7 @@ fn check(change: &Change, outcome: &Outcome) {
             Ok(Effect::Ended {
                 state, waits_for, ..
             }),
-        ) => check_end(change, *state, *waits_for),
+        ) if *state != JobState::InProgress => check_end(change, *state, *waits_for),
         (_, Ok(Effect::Submitted { existing, .. })) => {
             sometimes!(*existing, "queue: an idempotency key finds its job");
         }

@@ -10,7 +10,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicI64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -18,7 +18,7 @@ use std::{
 use mvm_queue_core::{Answer, Command, Effect, Query, sql};
 use mvm_store_core::{Ended, Replica, View};
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::{RwLock, mpsc, oneshot},
     task::JoinSet,
 };
 
@@ -51,8 +51,10 @@ pub(super) struct LocalRaft {
     barriers: mpsc::Sender<oneshot::Sender<()>>,
     writer: Writer,
     closing: AtomicBool,
-    /// Set once the current schema was seen. A schema never goes back.
-    is_schema_current: AtomicBool,
+    /// The last version of the schema that was seen. A schema never goes back.
+    schema: AtomicI64,
+    /// Keeps statements for the old schema from following its upgrade in the log.
+    upgrading: RwLock<()>,
     backups: PathBuf,
     room: Arc<Room>,
     /// Drops, and so ends, the barrier task with this.
@@ -81,7 +83,8 @@ impl LocalRaft {
             barriers,
             writer,
             closing: AtomicBool::new(false),
-            is_schema_current: AtomicBool::new(false),
+            schema: AtomicI64::new(0),
+            upgrading: RwLock::default(),
             backups,
             room,
             _tasks: tasks,
@@ -144,24 +147,34 @@ impl LocalRaft {
         if self.is_empty_claim(&command, give_up_at).await {
             return Ok(Effect::Claimed { claims: Vec::new() }).into();
         }
-        if command.change.needs_upgrade()
-            && until(give_up_at, self.has_old_schema()).await == Some(true)
-        {
-            return propose_compatibly(command, |command| self.write(command, give_up_at)).await;
+        let settled = async { (self.upgrading.read().await, self.version().await) };
+        let Some((_no_upgrade, Ok(version))) = until(give_up_at, settled).await else {
+            let cause = Unavailable::NoQuorum { since_ms: 0 };
+            return Proposal::Unavailable { cause };
+        };
+        let write = |command| self.write(command, version, give_up_at);
+        if command.change.version() <= version {
+            return write(command).await;
         }
-        self.write(command, give_up_at).await
+        let read = |query| async move {
+            match self.query(&query).await {
+                Ok(answer) => Reading::Done {
+                    answer,
+                    log_index: 0,
+                },
+                Err(detail) => self.failed_read(detail),
+            }
+        };
+        Box::pin(propose_compatibly(version, command, write, read)).await
     }
 
-    async fn write(&self, command: Command, give_up_at: Instant) -> Proposal {
+    async fn write(&self, command: Command, version: i64, give_up_at: Instant) -> Proposal {
         if let Err(cause) = self.takes_writes() {
             return Proposal::Unavailable { cause };
         }
         match self.room.has_for(&command.change) {
             Ok(()) => {
-                let statements = match self.is_schema_current.load(Ordering::Relaxed) {
-                    true => sql::current_statements(&command),
-                    false => sql::statements(std::slice::from_ref(&command)),
-                };
+                let statements = sql::statements_at(&command, version);
                 self.writer.propose(command, statements, give_up_at).await
             }
             Err(free_bytes) => {
@@ -192,17 +205,18 @@ impl LocalRaft {
 
     /// Reads this replica; an error is a defect.
     pub(super) async fn query(&self, query: &Query) -> Result<Answer, String> {
-        if let Some(answer) = query.fallback()
-            && self.has_old_schema().await
-        {
+        let version = self.version().await?;
+        if let Some(answer) = query.fallback(version) {
             return Ok(answer);
         }
-        let statement = sql::select(query);
+        let statement = sql::select_at(query, version);
         let rows = match query {
             Query::Job { .. }
             | Query::Stats
             | Query::Ready { .. }
             | Query::Records { .. }
+            | Query::Record { .. }
+            | Query::Lanes { .. }
             | Query::Execution { .. }
             | Query::Inbox { .. } => self.replica.glance(&statement).await?,
             _ => self.replica.read(&statement).await?,

@@ -59,6 +59,8 @@ fn raw_json_is_plain_on_the_wire() {
                 labels: [].into(),
                 kinds: [].into(),
                 start: true,
+                lease_ms: None,
+                confined_to: Vec::new(),
             },
             Change::Send {
                 job: job.clone(),

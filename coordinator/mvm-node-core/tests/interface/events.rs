@@ -112,6 +112,8 @@ fn claim(node: &Node, token: i64) {
         labels: none(),
         kinds: none(),
         start: false,
+        lease_ms: None,
+        confined_to: Vec::new(),
     };
     apply(node, &format!("claim-{token}"), change);
     apply(

@@ -235,6 +235,8 @@ impl Queue {
             labels: words(labels),
             kinds: words(kinds),
             start: false,
+            lease_ms: None,
+            confined_to: Vec::new(),
         })
     }
 
@@ -308,6 +310,8 @@ impl Queue {
                 labels: BTreeSet::new(),
                 kinds: ["life".to_owned()].into(),
                 start: false,
+                lease_ms: None,
+                confined_to: Vec::new(),
             };
             let (took, effects) = self.batch(vec![claim; 16]);
             time += took;

@@ -35,6 +35,8 @@ fn the_digest_covers_what_the_client_said_and_nothing_else() {
         labels: BTreeSet::new(),
         kinds: BTreeSet::new(),
         start: false,
+        lease_ms: None,
+        confined_to: Vec::new(),
     };
     assert_eq!(claim("w", 1).digest(), claim("w", 2).digest());
     assert_ne!(claim("w", 1).digest(), claim("v", 1).digest());

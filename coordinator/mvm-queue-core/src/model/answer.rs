@@ -1,6 +1,8 @@
 //! Reading the model: what [`crate::sql`] reads from a database.
 
-use super::{Queue, Workflow, lease::is_ready_for};
+use std::collections::BTreeMap;
+
+use super::{Entry, Queue, Workflow, lease::is_ready_for};
 use crate::{
     bytes::Hex,
     id::{FencingToken, JobId},
@@ -9,6 +11,7 @@ use crate::{
         Answer, Cursor, Execution, FRAMES_BYTES_MAX, FRAMES_PAGE_MAX, Filter, Frame, KeeperFact,
         Module, Order, PAGE_BYTES_MAX, PAGE_MAX, PAGE_SCAN_MAX, Query,
     },
+    sql::VERSION,
 };
 
 impl Queue {
@@ -29,15 +32,30 @@ impl Queue {
                 limit,
                 order,
                 filter,
-            } => self.page(*after, *limit, *order, filter),
+            } => {
+                let of_state = |job: &Job| filter.state.is_none_or(|state| job.state == state);
+                self.page(*after, *limit, *order, of_state, filter)
+            }
+            Query::Find {
+                lookup,
+                after,
+                limit,
+            } => {
+                let found = |job: &Job| lookup.matches(job);
+                self.page(
+                    *after,
+                    *limit,
+                    Order::NewestFirst,
+                    found,
+                    &Filter::default(),
+                )
+            }
+            Query::SchemaVersion => Answer::SchemaVersion { version: VERSION },
             Query::Stats => Answer::Stats {
                 counts: JobState::ALL.map(|state| (state, self.count(state))).into(),
             },
-            Query::Ready { labels, kinds } => {
-                let jobs = self.jobs.values().map(|entry| &entry.job);
-                Answer::Ready {
-                    count: jobs.filter(|job| is_ready_for(job, labels, kinds)).count() as u64,
-                }
+            Query::Ready { .. } | Query::Lanes { .. } => {
+                count_ready(query, self.jobs.values().map(|entry| &entry.job))
             }
             Query::Attempts { job } => Answer::Attempts {
                 attempts: self
@@ -85,6 +103,11 @@ impl Queue {
             Query::Records { set } => Answer::Records {
                 records: self.records(set),
             },
+            Query::Record { set, key } => {
+                let mut records = self.records(set);
+                records.retain(|other, _| other == key);
+                Answer::Records { records }
+            }
             Query::Modules => Answer::Modules {
                 modules: self.modules.values().cloned().collect(),
             },
@@ -138,18 +161,24 @@ impl Queue {
         jobs.filter(|entry| entry.job.state == state).count() as u64
     }
 
-    fn page(&self, after: Option<Cursor>, limit: u32, order: Order, filter: &Filter) -> Answer {
+    fn page(
+        &self,
+        after: Option<Cursor>,
+        limit: u32,
+        order: Order,
+        is_indexed: impl Fn(&Job) -> bool,
+        filter: &Filter,
+    ) -> Answer {
         let behind = |seq: i64| match (after, order) {
             (None, _) => true,
             (Some(after), Order::OldestFirst) => seq > after.0,
             (Some(after), Order::NewestFirst) => seq < after.0,
         };
-        let of_state = |job: &Job| filter.state.is_none_or(|state| job.state == state);
         let mut scanned: Vec<(i64, &Job)> = self
             .jobs
             .iter()
             .map(|(seq, entry)| (*seq, &entry.job))
-            .filter(|(seq, job)| behind(*seq) && of_state(job))
+            .filter(|(seq, job)| behind(*seq) && is_indexed(job))
             .collect();
         if order == Order::NewestFirst {
             scanned.reverse();
@@ -194,8 +223,8 @@ impl Queue {
     }
 
     fn keeper_facts(&self) -> Vec<KeeperFact> {
-        let jobs = self.jobs.values().map(|entry| &entry.job);
-        let of_job = |job: &Job| {
+        let jobs = self.jobs.values();
+        let of_job = |Entry { job, lease_ms, .. }: &Entry| {
             if job.state.is_held() {
                 Some(KeeperFact::Lease {
                     job: job.id.clone(),
@@ -204,6 +233,7 @@ impl Queue {
                     started: job.state == JobState::InProgress,
                     timeout_ms: job.spec.timeout_ms,
                     cancel: job.cancel_requested,
+                    lease_ms: *lease_ms,
                 })
             } else if job.waits_for == Some(WaitsFor::Backoff) {
                 Some(KeeperFact::Backoff {
@@ -231,6 +261,28 @@ impl Queue {
             ])
             .collect()
     }
+}
+
+/// Answers a [`Query::Ready`] or a [`Query::Lanes`] from all pending jobs.
+pub fn count_ready<'a>(query: &Query, jobs: impl Iterator<Item = &'a Job>) -> Answer {
+    if let Query::Ready {
+        labels,
+        kinds,
+        confined_to,
+    } = query
+    {
+        let ready = jobs.filter(|job| is_ready_for(job, labels, kinds, confined_to));
+        let count = ready.count() as u64;
+        return Answer::Ready { count };
+    }
+    let mut lanes = BTreeMap::new();
+    for job in jobs.filter(|job| job.waits_for == Some(WaitsFor::Worker)) {
+        if matches!(query, Query::Lanes { kind } if *kind == job.spec.kind) {
+            *lanes.entry(job.spec.labels.clone()).or_default() += 1;
+        }
+    }
+    let lanes = lanes.into_iter().collect();
+    Answer::Lanes { lanes }
 }
 
 /// The bytes that a job counts for in a page.

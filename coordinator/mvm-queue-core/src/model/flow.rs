@@ -17,6 +17,7 @@ use crate::{
         INBOX_BYTES_MAX, INBOX_MESSAGES_MAX, JOURNAL_BYTES_MAX, JOURNAL_FRAMES_MAX, MODULES_MAX,
         PRUNE_CHUNKS,
     },
+    push::is_deployment,
     query::{Message, Module},
     refusal::Refusal,
 };
@@ -217,7 +218,9 @@ impl Queue {
         let seq = self.seq(id)?;
         let job = &mut self.at(seq).job;
         let state = job.state;
-        if state.is_finished() || (state.is_held() && job.spec.kind != FLOW_KIND) {
+        let may_return =
+            job.spec.kind == FLOW_KIND || (state == JobState::Claimed && is_deployment(&job.spec));
+        if state.is_finished() || (state.is_held() && !may_return) {
             return Err(Refusal::CannotPause { state });
         }
         job.paused = Some(reason.unwrap_or_default().to_owned());

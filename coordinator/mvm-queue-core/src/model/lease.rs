@@ -11,8 +11,9 @@ use crate::{
     command::{DRAINED_WORKERS, EXPIRY_NOTICE, Expiry, Report, Stream, node_worker_name},
     effect::{Claim, Effect},
     id::{FencingToken, JobId, UnixMillis},
-    job::{Attempt, AttemptOutcome, FLOW_KIND, Job, JobState, WaitsFor},
+    job::{Attempt, AttemptOutcome, FLOW_KIND, Job, JobState, WaitsFor, is_within},
     limits::{LOG_BYTES_MAX, OWN_JOB_HEAD_START},
+    push::{OUTCOME_UNKNOWN, is_deployment},
     query::LogChunk,
     refusal::Refusal,
 };
@@ -23,8 +24,8 @@ impl Queue {
         node: u64,
         worker: &str,
         slots: u32,
-        labels: &BTreeSet<String>,
-        kinds: &BTreeSet<String>,
+        fits: impl Fn(&Job) -> bool,
+        lease_ms: Option<u64>,
         at: UnixMillis,
     ) -> Effect {
         let mut claims = Vec::new();
@@ -33,11 +34,12 @@ impl Queue {
         }
         let preferred = (worker == node_worker_name(node)).then_some(node);
         for _ in 0..slots {
-            let Some(seq) = self.first_for(preferred, labels, kinds) else {
+            let Some(seq) = self.first_for(preferred, &fits) else {
                 break;
             };
             let grows = i64::from(!self.repeats_tokens());
             let entry = self.at(seq);
+            entry.lease_ms = lease_ms;
             let job = &mut entry.job;
             job.token.0 += grows;
             job.renewals = 0;
@@ -49,6 +51,8 @@ impl Queue {
                 token,
                 submitted_on: job.submitted_on,
                 spec: job.spec.clone().into(),
+                lease_ms,
+                is_deployment: is_deployment(&job.spec),
             });
             entry.attempts.insert(
                 token,
@@ -72,13 +76,7 @@ impl Queue {
     }
 
     /// The highest priority first, then the oldest. Jobs of the preferred node have a head start.
-    fn first_for(
-        &self,
-        preferred: Option<u64>,
-        labels: &BTreeSet<String>,
-        kinds: &BTreeSet<String>,
-    ) -> Option<i64> {
-        let fits = |job: &Job| is_ready_for(job, labels, kinds);
+    fn first_for(&self, preferred: Option<u64>, fits: impl Fn(&Job) -> bool) -> Option<i64> {
         let grants_twice = self.grants_twice();
         self.jobs
             .iter()
@@ -116,13 +114,15 @@ impl Queue {
 
     pub(super) fn start(&mut self, id: &JobId, token: FencingToken, at: UnixMillis) -> Outcome {
         let seq = self.held(id, token)?;
-        let from = self.at(seq).job.state;
-        if from != JobState::Claimed {
+        let job = &mut self.at(seq).job;
+        let (from, is_deployment) = (job.state, is_deployment(&job.spec));
+        if from != JobState::Claimed || (is_deployment && job.cancel_requested) {
             return Err(Refusal::IllegalTransition {
                 from,
                 to: JobState::InProgress,
             });
         }
+        job.paused.take_if(|_| is_deployment);
         if let Some(attempt) = self.attempt(seq) {
             attempt.started_at_ms = Some(at);
         }
@@ -134,10 +134,13 @@ impl Queue {
         let seq = self.held(id, token)?;
         let job = &mut self.at(seq).job;
         job.renewals += 1;
+        if unknown_cause(job).is_some() {
+            job.error = cancel_reason(job);
+        }
         Ok(Effect::Renewed {
             renewals: job.renewals,
             cancel: job.cancel_requested,
-            pause: job.paused.is_some(),
+            pause: job.paused.is_some() && !is_deployment(&job.spec),
         })
     }
 
@@ -201,9 +204,14 @@ impl Queue {
                 },
             });
         }
+        if let (Report::Lost, Some(cause)) = (report, report.error())
+            && is_deploying(&self.at(seq).job)
+        {
+            return Ok(self.hold(seq, cause, at));
+        }
         self.at(seq).job.result = report.result().cloned();
         let error = report.error().map(str::to_owned);
-        Ok(self.end(seq, report.outcome(), report.permanent(), error, at))
+        Ok(self.end(seq, report.outcome(), report.permanent(), false, error, at))
     }
 
     pub(super) fn expire(
@@ -226,11 +234,29 @@ impl Queue {
             Expiry::Cancel if !job.cancel_requested => return Err(Refusal::NotDue { state }),
             Expiry::Lease { .. } | Expiry::Timeout | Expiry::Cancel => {}
         }
+        let is_unknown = is_deploying(job);
+        if is_unknown && matches!(cause, Expiry::Lease { .. }) {
+            return Ok(self.hold(seq, cause.error(), at));
+        }
         if job.spec.kind != FLOW_KIND {
             self.log_expiry(seq, token, at);
         }
         let error = Some(cause.error().to_owned());
-        Ok(self.end(seq, cause.outcome(), false, error, at))
+        Ok(self.end(seq, cause.outcome(), false, is_unknown, error, at))
+    }
+
+    /// Keeps a deployment in progress although its worker is lost.
+    fn hold(&mut self, seq: i64, cause: &str, at: UnixMillis) -> Effect {
+        let job = &mut self.at(seq).job;
+        let cause = cancel_reason(job).unwrap_or_else(|| cause.to_owned());
+        job.error = Some(format!("{OUTCOME_UNKNOWN}{cause}"));
+        job.updated_at_ms = at;
+        Effect::Ended {
+            state: job.state,
+            waits_for: None,
+            pause_ms: None,
+            dependents: false,
+        }
     }
 
     fn log_expiry(&mut self, seq: i64, token: FencingToken, at: UnixMillis) {
@@ -257,6 +283,7 @@ impl Queue {
         seq: i64,
         outcome: AttemptOutcome,
         permanent: bool,
+        is_unknown: bool,
         error: Option<String>,
         at: UnixMillis,
     ) -> Effect {
@@ -281,11 +308,14 @@ impl Queue {
         job.failures = after.failures;
         job.losses = after.losses;
         // A reason to cancel tells more than what the worker says.
-        let reason = job
-            .error
-            .take()
-            .filter(|_| standing.cancel_requested && after.state == JobState::Cancelled);
+        let reason = cancel_reason(job).filter(|_| after.state == JobState::Cancelled);
         job.error = reason.or(error);
+        if is_unknown {
+            (after.state, after.waits_for) = (JobState::Dead, None);
+            job.error
+                .get_or_insert_default()
+                .insert_str(0, OUTCOME_UNKNOWN);
+        }
         self.set(seq, after.state, after.waits_for, at);
         let job = &self.at(seq).job;
         let pause = || job.spec.backoff.pause(&job.id, job.token, job.failures);
@@ -323,9 +353,30 @@ impl Queue {
     }
 }
 
+fn is_deploying(job: &Job) -> bool {
+    job.state == JobState::InProgress && is_deployment(&job.spec)
+}
+
+/// Returns why the outcome of a deployment in progress is unknown, if it is.
+pub(super) fn unknown_cause(job: &Job) -> Option<&str> {
+    let cause = job.error.as_ref()?.strip_prefix(OUTCOME_UNKNOWN);
+    cause.filter(|_| is_deploying(job))
+}
+
+fn cancel_reason(job: &Job) -> Option<String> {
+    let reason = unknown_cause(job).or(job.error.as_deref());
+    reason.filter(|_| job.cancel_requested).map(str::to_owned)
+}
+
 /// Whether a worker with these labels and kinds may take the job now.
-pub(crate) fn is_ready_for(job: &Job, labels: &BTreeSet<String>, kinds: &BTreeSet<String>) -> bool {
+pub(crate) fn is_ready_for(
+    job: &Job,
+    labels: &BTreeSet<String>,
+    kinds: &BTreeSet<String>,
+    confined_to: &[BTreeSet<String>],
+) -> bool {
     job.waits_for == Some(WaitsFor::Worker)
         && (kinds.is_empty() || kinds.contains(&job.spec.kind))
         && job.spec.labels.is_subset(labels)
+        && is_within(&job.spec.labels, confined_to)
 }

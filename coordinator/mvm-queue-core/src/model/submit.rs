@@ -5,13 +5,14 @@ use std::{
     num::NonZeroU64,
 };
 
-use super::{Entry, Outcome, Queue, Workflow};
+use super::{Entry, Outcome, Queue, Workflow, lease::unknown_cause};
 use crate::{
     command::Tick,
     effect::Effect,
     id::{FencingToken, JobId, UnixMillis},
     job::{DependencyFailure, FLOW_KIND, Job, JobSpec, JobState, WaitsFor},
     limits::{LANES_MAX, SCHEDULES_MAX},
+    push::OUTCOME_UNKNOWN,
     query::StoredSchedule,
     refusal::Refusal,
 };
@@ -80,6 +81,7 @@ impl Queue {
         let entry = Entry {
             job,
             spec_digest,
+            lease_ms: None,
             attempts: BTreeMap::new(),
             logs: BTreeMap::new(),
             workflow: Workflow::default(),
@@ -165,9 +167,11 @@ impl Queue {
             });
         }
         // What went wrong before is not why a held job is going to be cancelled.
-        let known = job.error.take();
-        let keeps = !job.state.is_held() || job.cancel_requested;
-        job.error = reason.map(str::to_owned).or(known.filter(|_| keeps));
+        let is_unknown = unknown_cause(job).is_some();
+        let prefix = if is_unknown { OUTCOME_UNKNOWN } else { "" };
+        let keeps = !job.state.is_held() || job.cancel_requested || is_unknown;
+        let known = job.error.take().filter(|_| keeps);
+        job.error = reason.map(|it| format!("{prefix}{it}")).or(known);
         if job.state.is_held() {
             job.cancel_requested = true;
             job.updated_at_ms = at;

@@ -1,6 +1,9 @@
 //! What the end of an attempt makes of its job: the one decision with limits in it, as a function of plain values.
 
-use crate::job::{AttemptOutcome, JobSpec, JobState, WaitsFor};
+use crate::{
+    job::{AttemptOutcome, JobSpec, JobState, WaitsFor},
+    push::{DEPLOYMENT_LOSSES_MIN, is_deployment},
+};
 
 /// What an ending depends on.
 #[derive(Clone, Copy, Debug)]
@@ -46,11 +49,12 @@ pub(crate) fn ending(
     let lost = outcome == AttemptOutcome::Lost;
     let failures = standing.failures.saturating_add(u32::from(failed));
     let losses = standing.losses.saturating_add(u32::from(lost));
+    let is_spared = is_deployment(spec) && losses < DEPLOYMENT_LOSSES_MIN;
     let (state, waits_for) = match outcome {
         AttemptOutcome::Succeeded => (JobState::Completed, None),
         _ if standing.cancel_requested => (JobState::Cancelled, None),
         AttemptOutcome::Cancelled => (JobState::Cancelled, None),
-        AttemptOutcome::Lost if losses >= spec.losses_max => (JobState::Dead, None),
+        AttemptOutcome::Lost if losses >= spec.losses_max && !is_spared => (JobState::Dead, None),
         AttemptOutcome::Lost => (JobState::Pending, Some(spec.eligible())),
         AttemptOutcome::Failed | AttemptOutcome::TimedOut if permanent => (JobState::Failed, None),
         AttemptOutcome::Failed | AttemptOutcome::TimedOut if failures < spec.attempts_max => {

@@ -11,6 +11,7 @@ use std::{
 use super::{
     Statement, Value,
     procedures::{self, Procedure},
+    schema::{RECORDS_VERSION, VERSION},
 };
 use crate::{
     backoff::Backoff,
@@ -19,6 +20,7 @@ use crate::{
     id::{FencingToken, JobId, RequestId, UnixMillis},
     job::{DependencyFailure, JobSpec},
     limits::{SLOTS_MAX, steps_of},
+    push::is_deployment,
 };
 
 /// What a statement, and each of its parameters, takes in a proposal besides its own bytes, at most.
@@ -31,11 +33,15 @@ const ROWS_MAX: usize = 8;
 ///
 /// The commands of a batch behave as if each had a transaction of its own, and each has its own outcome.
 pub fn statements(commands: &[Command]) -> Vec<Statement> {
+    separate_calls(commands, VERSION)
+}
+
+fn separate_calls(commands: &[Command], version: i64) -> Vec<Statement> {
     let mut statements = Vec::new();
     for command in commands {
         let mut before: Option<RequestId> = None;
         for part in command.parts() {
-            let Some(alone) = statement(&part) else {
+            let Some(alone) = statement(&part, version) else {
                 continue;
             };
             statements.push(match before {
@@ -48,23 +54,23 @@ pub fn statements(commands: &[Command]) -> Vec<Statement> {
     merged(statements)
 }
 
-/// Returns statements that do the same as [`statements`], but need the current schema. A finish
-/// with a claim is then one call, which [`merged`] can join with others.
-pub fn current_statements(command: &Command) -> Vec<Statement> {
+/// Returns a command's statements for a schema of at least [its version](Change::version). A finish
+/// with a claim is one call if possible, which [`merged`] can join with others.
+pub fn statements_at(command: &Command, version: i64) -> Vec<Statement> {
     if let Change::All { changes } = &command.change
         && let [Change::Finish { .. }, Change::Claim { slots: 1, .. }] = changes[..]
+        && version >= RECORDS_VERSION
     {
-        let calls = command
-            .parts()
-            .into_iter()
-            .filter_map(|part| statement(&part));
+        let parts = command.parts();
+        let calls = parts.iter().filter_map(|part| statement(part, version));
         let parameters = calls.flat_map(|call| call.parameters).collect();
-        return vec![Statement::new(
-            &CALLS["call_finish_and_claim"].once,
-            parameters,
-        )];
+        let procedure = match command.change.version() {
+            VERSION => "call_finish_and_claim_6",
+            _ => "call_finish_and_claim",
+        };
+        return vec![Statement::new(&CALLS[procedure].once, parameters)];
     }
-    statements(std::slice::from_ref(command))
+    separate_calls(std::slice::from_ref(command), version)
 }
 
 /// Makes one statement of calls of the same procedure that follow each other. They do what they do one by one, in a third less
@@ -180,8 +186,18 @@ impl Call {
 }
 
 /// Calls the procedure of a command; nothing, if the command consists of several.
-fn statement(command: &Command) -> Option<Statement> {
+fn statement(command: &Command, version: i64) -> Option<Statement> {
     let (procedure, mut arguments) = call(&command.change)?;
+    let procedure = match &command.change {
+        Change::Submit { spec, .. } if version >= VERSION && is_deployment(spec) => {
+            "call_submit_deployment"
+        }
+        Change::Claim { .. } if command.change.version() < VERSION => {
+            arguments.retain(|_, value| *value != Value::Null);
+            "call_claim_4"
+        }
+        _ => procedure,
+    };
     arguments.extend([
         ("request", Value::from(command.request.0.as_str())),
         ("digest", Value::from(command.change.digest())),
@@ -232,9 +248,10 @@ fn call(change: &Change) -> Option<(&'static str, BTreeMap<&'static str, Value>)
             idempotency_key = &spec.idempotency_key, schedule = tick.as_ref().map(|it| &it.schedule),
             revision = tick.as_ref().map(|it| it.revision), tick_ms = tick.as_ref().map(|it| &it.tick_ms),
             next_ms = tick.as_ref().map(|it| &it.next_ms));
-        Claim { node, worker, slots, labels, kinds, start } => call_claim_4(
+        Claim { node, worker, slots, labels, kinds, start, lease_ms, confined_to } => call_claim_6(
             step = Some((*slots).clamp(1, SLOTS_MAX)).filter(|slots| *slots > 1).map(list_of), node, worker, labels,
-            kinds = Some(kinds).filter(|kinds| !kinds.is_empty()), start);
+            kinds = Some(kinds).filter(|kinds| !kinds.is_empty()), start, lease_ms,
+            confined_to = Value::json(Some(confined_to).filter(|sets| !sets.is_empty())));
         Start { job, token } => call_start(job, token);
         Renew { job, token } => call_renew(job, token);
         Log { job, token, number, stream, bytes } => call_log(job, token, number, stream, bytes);

@@ -26,6 +26,7 @@
 //! one of several rows is taken, the order is total.
 
 mod call;
+mod lookup;
 mod outcome;
 mod part;
 mod procedures;
@@ -37,13 +38,13 @@ mod upgrade;
 use std::borrow::Cow;
 
 pub use self::{
-    call::{current_statements, encoded_bytes, merged, statements},
+    call::{encoded_bytes, merged, statements, statements_at},
     outcome::{interpret, outcomes, returning},
     part::Part,
-    read::{answer, select},
+    read::{answer, select, select_at},
     retention::RetentionScan,
-    schema::{SERVING_VERSION_MIN, VERSION},
-    upgrade::{TooOld, VERSION_QUERY, check_version, upgrade},
+    schema::{RECORDS_VERSION, SERVING_VERSION_MIN, VERSION},
+    upgrade::{TooOld, VERSION_QUERY, check_version, job_names, mark_deployments, upgrade},
 };
 
 /// A value for a parameter.

@@ -21,6 +21,8 @@ macro_rules! row {
         "json_array(requests.id, digest, verdict, job, before, state, waits_for, number, flag, detail, \
             iif(claims IS NULL, json_array(), \
                 (SELECT json_group_array(json_object('job', jobs.id, 'token', json_extract(claim.value, '$[1]'), \
+                    'lease_ms', claim.value ->> 2, \
+                    'is_deployment', json(iif(claim.value ->> 3, 'true', 'false')), \
                     'submitted_on', jobs.submitted_on, 'spec', json(jobs.spec))) \
                 FROM json_each(requests.claims) AS claim \
                 CROSS JOIN jobs ON jobs.seq = json_extract(claim.value, '$[0]'))))"

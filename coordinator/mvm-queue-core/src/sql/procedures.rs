@@ -10,10 +10,12 @@ mod flow;
 mod log;
 mod removal;
 
+pub(super) use self::claim::is_within;
 use super::schema::NEXT_RUN_AFTER;
 use crate::{
     job::FLOW_KIND,
     limits::{LANES_MAX, RECORD_SET_BYTES_MAX, REQUESTS_KEPT, SCHEDULES_MAX},
+    push::{DEPLOYMENT_LOSSES_MIN, OUTCOME_UNKNOWN},
 };
 
 /// A procedure.
@@ -32,6 +34,17 @@ impl Procedure {
     /// All that it is called with.
     pub(super) fn columns(&self) -> Vec<&'static str> {
         [&COMMON[..], self.arguments].concat()
+    }
+
+    /// Returns a procedure that calls this one, with nulls for the last `omitted` arguments.
+    fn alias(&self, name: &'static str, omitted: usize) -> Self {
+        let arguments = &self.arguments[..self.arguments.len() - omitted];
+        let values = [&COMMON[..], arguments].concat().join(", NEW.") + &", NULL".repeat(omitted);
+        Self {
+            name,
+            arguments,
+            body: format!("INSERT INTO {} VALUES (NEW.{values});", self.name),
+        }
     }
 
     fn create(&self) -> [String; 2] {
@@ -55,13 +68,16 @@ pub(super) fn all() -> Vec<String> {
 pub(super) fn list() -> Vec<Procedure> {
     vec![
         submit(),
+        submit_deployment(),
         claim::claim(),
+        claim::claim().alias("call_claim_4", 2),
         start(),
         renew(),
         log::log(),
         log::log_chunks(),
         finish(),
         claim::finish_and_claim(),
+        claim::finish_and_claim().alias("call_finish_and_claim", 2),
         cancel(),
         retry(),
         ready(),
@@ -274,6 +290,25 @@ fn submit() -> Procedure {
     }
 }
 
+/// The caller recognises a deployment, since SQL cannot compute its key.
+fn submit_deployment() -> Procedure {
+    let mut procedure = submit().alias("call_submit_deployment", 0);
+    procedure.body += "UPDATE jobs SET is_deployment = 1
+        WHERE idempotency_key = NEW.idempotency_key AND spec_digest = NEW.spec_digest;";
+    procedure
+}
+
+/// Whether the row of `jobs` is a deployment in progress whose outcome is unknown.
+fn is_unknown() -> String {
+    format!("(is_deployment AND jobs.state = 'in_progress' AND error GLOB '{OUTCOME_UNKNOWN}*')")
+}
+
+/// The reason with which the row of `jobs` was asked to stop, or null.
+fn cancel_reason() -> String {
+    let (is_unknown, length) = (is_unknown(), OUTCOME_UNKNOWN.len());
+    format!("iif(cancel_requested, iif({is_unknown}, substr(error, {length} + 1), error), NULL)")
+}
+
 /// Whether the job that is submitted waits for no other.
 const IS_FREE: &str = "(NEW.dependencies = '[]')";
 
@@ -289,9 +324,11 @@ fn start() -> Procedure {
         body: format!(
             "{decide} {unless}
             UPDATE attempts SET started_at_ms = NEW.at WHERE job_seq = {JOB} AND token = NEW.token;
-            UPDATE jobs SET state = 'in_progress', updated_at_ms = NEW.at WHERE id = NEW.job;",
+            UPDATE jobs SET state = 'in_progress', updated_at_ms = NEW.at,
+                paused = iif(is_deployment, NULL, paused) WHERE id = NEW.job;",
             decide = decide_held(
-                "WHEN job.state <> 'claimed' THEN 'illegal_transition' ELSE 'started'",
+                "WHEN job.state <> 'claimed' OR (job.is_deployment AND job.cancel_requested)
+                    THEN 'illegal_transition' ELSE 'started'",
                 &[]
             ),
             unless = unless("started"),
@@ -305,14 +342,17 @@ fn renew() -> Procedure {
         arguments: &["job", "token"],
         body: format!(
             "{decide} {unless}
-            UPDATE jobs SET renewals = renewals + 1 WHERE id = NEW.job;",
+            UPDATE jobs SET renewals = renewals + 1, error = iif({is_unknown}, {reason}, error)
+                WHERE id = NEW.job;",
+            is_unknown = is_unknown(),
+            reason = cancel_reason(),
             decide = decide_held(
                 "ELSE 'renewed'",
                 &[
                     ("number", "job.renewals + 1"),
                     (
                         "flag",
-                        "job.cancel_requested + 2 * (job.paused IS NOT NULL)"
+                        "job.cancel_requested + 2 * (job.paused IS NOT NULL AND NOT job.is_deployment)"
                     )
                 ]
             ),
@@ -323,18 +363,29 @@ fn renew() -> Procedure {
 
 /// Ends an attempt, for its worker and for the leader, which gives a cause.
 fn finish() -> Procedure {
-    let next = "CASE
+    let next = &format!(
+        "CASE
         WHEN NEW.outcome = 'succeeded' THEN 'completed'
+        WHEN job.is_deployment AND job.state = 'in_progress'
+            AND (NEW.outcome = 'lost' OR NEW.cause IS NOT NULL)
+            THEN iif(NEW.outcome = 'lost', 'in_progress', 'dead')
         WHEN job.cancel_requested OR NEW.outcome = 'cancelled' THEN 'cancelled'
-        WHEN NEW.outcome = 'lost' THEN iif(job.losses + 1 >= job.losses_max, 'dead', 'pending')
+        WHEN NEW.outcome = 'lost' THEN iif(job.losses + 1
+            >= max(job.losses_max, job.is_deployment * {DEPLOYMENT_LOSSES_MIN}), 'dead', 'pending')
         WHEN NEW.permanent THEN 'failed'
         WHEN job.failures + 1 < job.attempts_max THEN 'pending'
-        ELSE iif(job.attempts_max = 1, 'failed', 'dead') END";
+        ELSE iif(job.attempts_max = 1, 'failed', 'dead') END"
+    );
+    let reason = cancel_reason();
+    let unknown = format!("'{OUTCOME_UNKNOWN}' || coalesce({reason}, NEW.error)");
     Procedure {
         name: "call_finish",
         arguments: &["job", "token", "outcome", "permanent", "error", "result", "cause", "renewals"],
         body: format!(
             "{decide} {unless}
+            UPDATE jobs SET error = {unknown}, updated_at_ms = NEW.at WHERE NEW.outcome = 'lost'
+                AND id = NEW.job AND is_deployment AND state = 'in_progress';
+            SELECT RAISE(IGNORE) WHERE changes() > 0;
             UPDATE attempts SET outcome = NEW.outcome, ended_at_ms = NEW.at, error = NEW.error
                 WHERE job_seq = {JOB} AND token = NEW.token;
             UPDATE jobs SET
@@ -349,7 +400,10 @@ fn finish() -> Procedure {
                         ELSE 'backoff' END,
                     iif(ended.state = 'pending', NULL, NEW.at),
                     iif(ended.state = 'pending', paused, NULL),
-                    coalesce(iif(ended.state = 'cancelled' AND cancel_requested, jobs.error, NULL), NEW.error)
+                    CASE WHEN NEW.cause IS NOT NULL AND is_deployment AND jobs.state = 'in_progress'
+                            THEN {unknown}
+                        WHEN ended.state = 'cancelled' THEN coalesce({reason}, NEW.error)
+                        ELSE NEW.error END
                     FROM requests AS ended WHERE ended.{RECORDED})
                 WHERE id = NEW.job;
             UPDATE requests SET (waits_for, number, detail, flag) =
@@ -374,13 +428,15 @@ fn finish() -> Procedure {
 }
 
 fn cancel() -> Procedure {
+    let is_unknown = is_unknown();
     Procedure {
         name: "call_cancel_3",
         arguments: &["job", "reason"],
         body: format!(
             "{decide} {unless}
             UPDATE jobs SET updated_at_ms = NEW.at, cancel_requested = iif(state = 'pending', 0, 1),
-                error = coalesce(NEW.reason, iif(state = 'pending' OR cancel_requested, error, NULL)),
+                error = coalesce(iif({is_unknown}, '{OUTCOME_UNKNOWN}', '') || NEW.reason,
+                    iif(state = 'pending' OR cancel_requested OR {is_unknown}, error, NULL)),
                 paused = iif(state = 'pending', NULL, paused),
                 waits_for = NULL, finished_at_ms = iif(state = 'pending', NEW.at, NULL),
                 state = iif(state = 'pending', 'cancelled', state)

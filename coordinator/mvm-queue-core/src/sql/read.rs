@@ -3,7 +3,14 @@
 
 use serde::{Deserialize, de::DeserializeOwned};
 
-use super::{Corrupt, Statement, Value, call::number, schema::NEXT_RUN_AFTER};
+use super::{
+    Corrupt, Statement, Value,
+    call::number,
+    lookup::Search,
+    procedures::is_within,
+    schema::{NEXT_RUN_AFTER, VERSION},
+    upgrade::VERSION_QUERY,
+};
 use crate::{
     forms::RawJob,
     job::JobState,
@@ -37,6 +44,11 @@ const MODULE: &str = "json_object('name', name, 'version', version, 'hash', hash
 
 /// The statement that answers a query.
 pub fn select(query: &Query) -> Statement {
+    select_at(query, VERSION)
+}
+
+/// The same for a schema of at least this version. A look-up scans if that has no index for it.
+pub fn select_at(query: &Query, version: i64) -> Statement {
     match query {
         Query::Job { job } => Statement::new(
             format!("SELECT {JOB} AS row FROM jobs WHERE id = ?1"),
@@ -51,19 +63,47 @@ pub fn select(query: &Query) -> Statement {
             limit,
             order,
             filter,
-        } => page(*after, *limit, *order, filter),
+        } => page(*after, *limit, *order, filter, "jobs", None),
+        Query::Find {
+            lookup,
+            after,
+            limit,
+        } => {
+            let (search, all) = (Search::of(lookup), Filter::default());
+            let jobs = match version >= VERSION {
+                true => format!("jobs INDEXED BY {}", search.index),
+                false => "jobs".to_owned(),
+            };
+            let order = Order::NewestFirst;
+            page(*after, *limit, order, &all, &jobs, Some(search))
+        }
+        Query::SchemaVersion => Statement::new(VERSION_QUERY, vec![]),
+        Query::Lanes { kind } => Statement::new(
+            "SELECT json_array(json(labels), ready) AS row FROM lanes \
+             WHERE kind = ?1 AND ready > 0",
+            vec![Value::from(&**kind)],
+        ),
         Query::Stats => Statement::new(
             "SELECT json_object('state', state, 'number', number) AS row FROM state_counts",
             vec![],
         ),
-        Query::Ready { labels, kinds } => Statement::new(
-            "SELECT json_object('count', coalesce(sum(ready), 0)) AS row FROM lanes WHERE ready > 0 \
+        Query::Ready {
+            labels,
+            kinds,
+            confined_to,
+        } => Statement::new(
+            format!(
+                "SELECT json_object('count', coalesce(sum(ready), 0)) AS row \
+                FROM lanes AS lane WHERE ready > 0 AND {} \
                 AND (?2 IS NULL OR kind IN (SELECT value FROM json_each(?2))) \
-                AND NOT EXISTS (SELECT 1 FROM json_each(lanes.labels) AS need \
+                AND NOT EXISTS (SELECT 1 FROM json_each(lane.labels) AS need \
                     WHERE need.value NOT IN (SELECT value FROM json_each(?1)))",
+                is_within("?3")
+            ),
             vec![
                 Value::json(labels),
                 Value::json(Some(kinds).filter(|kinds| !kinds.is_empty())),
+                Value::json(Some(confined_to).filter(|sets| !sets.is_empty())),
             ],
         ),
         Query::Attempts { job } => Statement::new(
@@ -133,6 +173,10 @@ pub fn select(query: &Query) -> Statement {
             "SELECT json_array(key, value) AS row FROM records WHERE set_name = ?1",
             vec![Value::from(&**set)],
         ),
+        Query::Record { set, key } => Statement::new(
+            "SELECT json_array(key, value) AS row FROM records WHERE set_name = ?1 AND key = ?2",
+            vec![Value::from(&**set), Value::from(&**key)],
+        ),
         Query::Modules => Statement::new(
             format!("SELECT {MODULE} AS row FROM modules ORDER BY name, seq"),
             vec![],
@@ -148,7 +192,14 @@ pub fn select(query: &Query) -> Statement {
     }
 }
 
-fn page(after: Option<Cursor>, limit: u32, order: Order, filter: &Filter) -> Statement {
+fn page(
+    after: Option<Cursor>,
+    limit: u32,
+    order: Order,
+    filter: &Filter,
+    jobs: &str,
+    search: Option<Search>,
+) -> Statement {
     let mut parameters = vec![Value::from(i64::from(limit.min(PAGE_MAX)) + 1)];
     let mut place = |value: Value| {
         parameters.push(value);
@@ -165,6 +216,11 @@ fn page(after: Option<Cursor>, limit: u32, order: Order, filter: &Filter) -> Sta
     }
     if let Some(state) = filter.state {
         bounds.push(format!("state = {}", place(Value::from(state.as_str()))));
+    }
+    if let Some(search) = search {
+        let places = Vec::from_iter(search.values.into_iter().map(&mut place));
+        bounds.push(format!("({}) = ({})", search.columns, places.join(", ")));
+        bounds.push(search.condition);
     }
     let mut checks = Vec::new();
     if let Some(label) = &filter.label {
@@ -208,7 +264,7 @@ fn page(after: Option<Cursor>, limit: u32, order: Order, filter: &Filter) -> Sta
         )
     };
     if checks.is_empty() {
-        let candidates = format!("SELECT seq, {JOB_BYTES} AS size FROM jobs WHERE {bounds}");
+        let candidates = format!("SELECT seq, {JOB_BYTES} AS size FROM {jobs} WHERE {bounds}");
         return Statement::new(rows_of(candidates), parameters);
     }
     let checks = checks.join(" AND ");
@@ -234,12 +290,15 @@ fn page(after: Option<Cursor>, limit: u32, order: Order, filter: &Filter) -> Sta
 
 /// The facts for the keeper; `schedule` is the expression for a row of `schedules`.
 pub(super) fn keeper(schedule: &str) -> Statement {
+    // Before version 6, `jobs` has no `lease_ms`, and the name means the null around it.
     Statement::new(
         format!(
             "SELECT json_object('fact', 'lease', 'job', id, 'token', token, 'renewals', renewals, \
                 'started', json(iif(state = 'in_progress', 'true', 'false')), 'timeout_ms', timeout_ms, \
+                'lease_ms', (SELECT (SELECT lease_ms FROM jobs WHERE seq = held.seq) \
+                    FROM (SELECT NULL AS lease_ms)), \
                 'cancel', json(iif(cancel_requested, 'true', 'false'))) AS row \
-             FROM jobs WHERE state IN ('claimed', 'in_progress') \
+             FROM jobs AS held WHERE state IN ('claimed', 'in_progress') \
              UNION ALL SELECT json_object('fact', 'backoff', 'job', id, 'token', token, 'failures', failures, \
                 'backoff', json(backoff)) FROM jobs WHERE waits_for = 'backoff' \
              UNION ALL SELECT json_object('fact', 'run_after', 'next_ms', {NEXT_RUN_AFTER}) \
@@ -279,6 +338,15 @@ pub fn answer(query: &Query, rows: impl IntoIterator<Item = String>) -> Result<A
             job: parse(rows)?.pop().map(Box::new),
         },
         Query::List { order, .. } => jobs(parse(rows)?, *order),
+        Query::Find { .. } => jobs(parse(rows)?, Order::NewestFirst),
+        Query::SchemaVersion => Answer::SchemaVersion {
+            version: parse(rows)?.pop().unwrap_or(0),
+        },
+        Query::Lanes { .. } => {
+            let mut lanes = parse(rows)?;
+            lanes.sort();
+            Answer::Lanes { lanes }
+        }
         Query::Stats => {
             let counts: Vec<CountRow> = parse(rows)?;
             let of = |state| {
@@ -313,7 +381,7 @@ pub fn answer(query: &Query, rows: impl IntoIterator<Item = String>) -> Result<A
         Query::Inbox { .. } => Answer::Inbox {
             messages: parse(rows)?,
         },
-        Query::Records { .. } => Answer::Records {
+        Query::Records { .. } | Query::Record { .. } => Answer::Records {
             records: parse::<(String, String)>(rows)?.into_iter().collect(),
         },
         Query::Modules => Answer::Modules {

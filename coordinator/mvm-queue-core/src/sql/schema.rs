@@ -5,10 +5,13 @@ use super::procedures;
 use crate::job::FLOW_KIND;
 
 /// The version of the schema. The first release had 3, and releases up to b3ee9370 had 4.
-pub const VERSION: i64 = 5;
+pub const VERSION: i64 = 6;
+
+/// The version of release e267d37b, which added records.
+pub const RECORDS_VERSION: i64 = 5;
 
 /// The oldest version with which a node serves. It suffices unless a change
-/// [needs the upgrade](crate::Change::needs_upgrade).
+/// [needs a later one](crate::Change::version).
 pub const SERVING_VERSION_MIN: i64 = 4;
 
 /// The tables and indexes.
@@ -207,6 +210,12 @@ pub(super) const RECORDS_TABLE: &str = "CREATE TABLE records (
     value TEXT NOT NULL,
     PRIMARY KEY (set_name, key)
 ) STRICT, WITHOUT ROWID";
+
+/// The columns that version 6 added.
+pub(super) const ADDED_COLUMNS: [&str; 2] = [
+    "ALTER TABLE jobs ADD COLUMN lease_ms INTEGER",
+    "ALTER TABLE jobs ADD COLUMN is_deployment INTEGER NOT NULL DEFAULT 0",
+];
 
 /// The next time that a job waits for.
 pub(super) const NEXT_RUN_AFTER: &str = "(SELECT run_after_ms FROM jobs

@@ -4,9 +4,10 @@
 //! on every replica: its first statement adds a view that exists then.
 
 use super::{
-    Statement,
-    schema::{self, VERSION},
+    Statement, Value, lookup,
+    schema::{self, RECORDS_VERSION, VERSION},
 };
+use crate::push::possible_keys;
 
 /// Reads the version of a database: one row `row`, a number as text; `0` for an empty one.
 pub const VERSION_QUERY: &str = "SELECT CAST(coalesce(
@@ -61,12 +62,43 @@ pub fn upgrade(from: i64) -> Vec<Statement> {
         let replaced = programs.iter().filter_map(|it| it.strip_prefix("CREATE "));
         texts.extend(replaced.chain(RETIRED).filter_map(dropping));
     }
-    texts.push(schema::RECORDS_TABLE.to_owned());
+    texts.extend(schema::ADDED_COLUMNS.map(str::to_owned));
+    texts.extend(lookup::indexes());
+    if from < RECORDS_VERSION {
+        texts.push(schema::RECORDS_TABLE.to_owned());
+    }
     texts.extend(programs);
     texts
         .into_iter()
         .map(|text| Statement::new(text, Vec::new()))
         .collect()
+}
+
+/// Reads the repositories and names of the jobs of pushes, for [`mark_deployments`].
+pub fn job_names() -> Statement {
+    let names = "json_extract(spec, '$.payload.repository', '$.payload.name')";
+    let text = format!(
+        "SELECT DISTINCT {names} AS row FROM jobs WHERE {}",
+        may_run()
+    );
+    Statement::new(text, Vec::new())
+}
+
+/// Returns the statement that completes an upgrade from version 5, given the rows of
+/// [`job_names`]. SQL cannot compute the keys by which deployments are known.
+pub fn mark_deployments(rows: &[String]) -> Statement {
+    let names = rows.iter().flat_map(|row| serde_json::from_str(row));
+    let keys = names.flat_map(|[url, name]: [String; 2]| possible_keys(&url, &name));
+    let text = format!(
+        "UPDATE jobs SET is_deployment = 1
+            WHERE {} AND concurrency_key IN (SELECT value FROM json_each(?1))",
+        may_run()
+    );
+    Statement::new(text, vec![Value::json(Vec::from_iter(keys))])
+}
+
+fn may_run() -> String {
+    lookup::is_reserved() + " AND kind = 'machine' AND state <> 'completed'"
 }
 
 /// The statement that drops what a text names in its first two words, such as `VIEW call_start`.

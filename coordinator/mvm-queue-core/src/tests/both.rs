@@ -59,6 +59,8 @@ impl Both {
             labels: (0..1).map(|label| format!("l{label}")).collect(),
             kinds: [].into(),
             start: false,
+            lease_ms: None,
+            confined_to: Vec::new(),
         };
         match self.apply(change) {
             Ok(Effect::Claimed { claims }) => claims.len(),
@@ -67,7 +69,7 @@ impl Both {
     }
 }
 
-fn submit(id: &str, spec: JobSpec) -> Change {
+pub(super) fn submit(id: &str, spec: JobSpec) -> Change {
     Change::Submit {
         job: JobId(id.into()),
         submitted_on: 1,

@@ -80,6 +80,8 @@ fn the_largest_commands_stay_within_their_bound() {
             labels: spec.labels.clone(),
             kinds: spec.labels,
             start: false,
+            lease_ms: None,
+            confined_to: Vec::new(),
         },
         Change::Settle { steps: u32::MAX },
         Change::Append {
@@ -155,6 +157,8 @@ fn json_that_is_nested_as_deeply_as_allowed_can_be_read_back() {
         labels: [].into(),
         kinds: [].into(),
         start: false,
+        lease_ms: None,
+        confined_to: Vec::new(),
     });
     // A leader's answer to another node has a list and an object around each effect.
     let outcomes = vec![claimed];

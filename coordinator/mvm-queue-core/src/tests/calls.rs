@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Changes, and how they are in the log. Bytes are empty, since commands have them in base64.
-const CALLS: [(&str, &str); 28] = [
+const CALLS: [(&str, &str); 29] = [
     (
         r#"{"change":"submit","job":"j","submitted_on":1,"spec":{"kind":"k","payload":{"x":2},"labels":["l"],"priority":3,"run_after_ms":4,"attempts_max":5,"losses_max":6,"backoff":{"base_ms":7,"max_ms":8},"timeout_ms":9,"concurrency":{"key":"c","limit":10},"dependencies":["d"],"on_dependency_failure":"run","idempotency_key":"i"},"tick":{"schedule":"s","revision":11,"tick_ms":12,"next_ms":13}}"#,
         "INSERT OR FAIL INTO call_submit VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23, ?24)",
@@ -24,6 +24,10 @@ const CALLS: [(&str, &str); 28] = [
     (
         r#"{"change":"claim","node":2,"worker":"w","slots":3,"labels":["l"],"kinds":["k"],"start":true}"#,
         "INSERT OR FAIL INTO call_claim_4 SELECT ?1, ?2, ?3, step.value, ?4, ?5, ?6, ?7, ?8 FROM json_each(?9) AS step",
+    ),
+    (
+        r#"{"change":"claim","node":2,"worker":"w","slots":1,"labels":["l"],"kinds":["k"],"lease_ms":7,"confined_to":[["c"]]}"#,
+        "INSERT OR FAIL INTO call_claim_6 VALUES (?1, ?2, ?3, 0, ?4, ?5, ?6, ?7, ?8, ?9, ?10)",
     ),
     (
         r#"{"change":"start","job":"j","token":1}"#,
@@ -202,8 +206,12 @@ fn each_field_reaches_the_parameter_of_its_name() {
     procedures.retain(|name| !is_called(name));
     assert_eq!(
         procedures,
-        ["call_finish_and_claim"],
-        "no single change calls them"
+        [
+            "call_submit_deployment",
+            "call_finish_and_claim_6",
+            "call_finish_and_claim"
+        ],
+        "they only call others"
     );
 }
 

@@ -31,6 +31,8 @@ fn claim(worker: &str, slots: u32) -> Change {
         labels: [].into(),
         kinds: [].into(),
         start: false,
+        lease_ms: None,
+        confined_to: Vec::new(),
     }
 }
 
@@ -111,7 +113,9 @@ fn finishes_with_claims_share_a_statement_and_a_refused_one_claims_nothing() {
             change: Change::All { changes },
         }
     });
-    let statements = commands.iter().flat_map(sql::current_statements);
+    let statements = commands
+        .iter()
+        .flat_map(|it| sql::statements_at(it, sql::VERSION));
     assert_eq!(sql::merged(statements.collect()).len(), 1);
     let expected = commands.each_ref().map(|command| both.queue.apply(command));
     assert_eq!(both.database.apply(&commands), expected);

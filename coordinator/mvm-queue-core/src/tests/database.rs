@@ -69,7 +69,9 @@ impl Database {
         let mut rows = match alone {
             Some(returning) => self.try_rows(&returning)?,
             None => {
-                let statements = commands.iter().flat_map(sql::current_statements);
+                let statements = commands
+                    .iter()
+                    .flat_map(|it| sql::statements_at(it, sql::VERSION));
                 self.transact(&sql::merged(statements.collect()))?;
                 Vec::new()
             }

@@ -73,6 +73,8 @@ impl Drawer {
                     [].into()
                 },
                 start: e % 3 == 0,
+                lease_ms: (d % 2 == 1).then(|| u64::from(e)),
+                confined_to: (5..=b % 7).map(|bit| labels(e >> bit)).collect(),
             },
             13 | 14 => {
                 let (job, token) = self.held(a, b, queue);
@@ -175,7 +177,9 @@ impl Drawer {
             43 => deploy(draw, queue),
             44 => Change::Pause {
                 job: self.job_of(a, queue, |job| {
-                    job.dependencies_open > 0 || job.spec.kind == FLOW_KIND
+                    job.dependencies_open > 0
+                        || crate::is_deployment(&job.spec)
+                        || job.spec.kind == FLOW_KIND
                 }),
                 reason: (b % 2 == 1).then(|| "for \"now\"".into()),
             },
@@ -189,6 +193,8 @@ impl Drawer {
                         labels: labels(c | 4),
                         kinds: [].into(),
                         start: false,
+                        lease_ms: None,
+                        confined_to: Vec::new(),
                     },
                 ],
             },
@@ -318,6 +324,9 @@ impl Drawer {
         }
         if e % 4 == 3 {
             spec.idempotency_key = Some(format!("i{}", d % 4));
+        }
+        if a % 7 >= 5 {
+            super::pushes::reserve(&mut spec, a / 7 % 4, &job.0);
         }
         self.jobs.push(job.clone());
         Change::Submit {

@@ -113,6 +113,15 @@ impl Invariants {
                     self.claimed(queue, claim)?;
                 }
             }
+            (
+                Change::Finish { job, .. } | Change::Expire { job, .. },
+                Effect::Ended { state, .. },
+            ) if state.is_held() => {
+                let live = self.live.get(job);
+                if !live.is_some_and(|(_, spec)| crate::is_deployment(spec)) {
+                    return Err(format!("{job} outlasts its lease"));
+                }
+            }
             (Change::Finish { job, report, .. }, Effect::Ended { state, .. }) => {
                 self.live.remove(job);
                 if matches!(report, Report::Succeeded { .. }) != (*state == JobState::Completed) {

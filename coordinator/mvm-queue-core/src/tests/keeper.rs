@@ -35,6 +35,7 @@ fn lease(token: i64, renewals: u64) -> KeeperFact {
         started: false,
         timeout_ms: Some(TIMEOUT * 1_000),
         cancel: false,
+        lease_ms: None,
     }
 }
 
@@ -69,6 +70,8 @@ impl Desk {
             token: FencingToken(token),
             submitted_on: 1,
             spec,
+            lease_ms: None,
+            is_deployment: false,
         };
         let change = Change::Claim {
             node: 1,
@@ -77,6 +80,8 @@ impl Desk {
             labels: [].into(),
             kinds: [].into(),
             start: false,
+            lease_ms: None,
+            confined_to: Vec::new(),
         };
         self.applied(
             now,
@@ -147,6 +152,35 @@ fn word(change: &Change) -> String {
         Change::SkipTick { tick } => format!("skip {}", tick.tick_ms.0),
         other => format!("{other:?}"),
     }
+}
+
+#[test]
+fn an_unknown_outcome_leaves_the_time_limit_and_a_renewal_revives_the_lease() {
+    let (mut desk, token) = (Desk::elected(&[], 0), FencingToken(1));
+    desk.claimed(0, 1);
+    desk.applied(0, Change::Start { job: job(), token }, Ok(Effect::Started));
+    let due = |desk: &mut Desk, now, cause| {
+        desk.quiet(now - 1);
+        let expire = Change::Expire {
+            job: job(),
+            token,
+            cause,
+        };
+        let found = desk.0.poll(seconds(now), Desk::wall(now), &mut |_| job());
+        assert_eq!(found, std::slice::from_ref(&expire));
+        let held = Effect::Ended {
+            state: crate::JobState::InProgress,
+            waits_for: None,
+            pause_ms: None,
+            dependents: false,
+        };
+        desk.applied(now, expire, Ok(held));
+    };
+    due(&mut desk, LEASE, Expiry::Lease { renewals: 0 });
+    desk.renewed(15, 1, 1, false);
+    due(&mut desk, 15 + LEASE, Expiry::Lease { renewals: 1 });
+    desk.0.sync(&[lease(1, 1)], seconds(26));
+    due(&mut desk, TIMEOUT + 2, Expiry::Timeout);
 }
 
 #[test]

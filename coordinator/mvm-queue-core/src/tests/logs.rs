@@ -80,7 +80,7 @@ proptest! {
         for (first, lengths) in batches {
             let command = batch(first, &lengths);
             let fallback = command.clone().fallback().unwrap().change;
-            prop_assert!(command.change.needs_upgrade() && !fallback.needs_upgrade());
+            prop_assert!(command.change.version() > fallback.version());
             let expected = old.apply(fallback).and_then(Effect::last_outcome);
             prop_assert_eq!(new.apply(command.change), expected);
         }

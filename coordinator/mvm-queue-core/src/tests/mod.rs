@@ -16,6 +16,7 @@ mod pages;
 mod plans;
 mod planted;
 mod properties;
+mod pushes;
 mod removal;
 mod simulation;
 mod table;

@@ -67,6 +67,9 @@ fn visible(whole: bool, answer: impl Fn(&Query) -> Answer) -> Vec<Answer> {
             }));
         }
     }
+    if whole {
+        seen.extend(super::pushes::queries().iter().map(&answer));
+    }
     seen.push(all);
     seen.push(answer(&Query::Stats));
     seen.push(answer(&Query::Schedules));
@@ -87,6 +90,7 @@ fn visible(whole: bool, answer: impl Fn(&Query) -> Answer) -> Vec<Answer> {
     ] {
         let words = |words: Vec<&str>| words.into_iter().map(str::to_owned).collect();
         seen.push(answer(&Query::Ready {
+            confined_to: labels.iter().skip(1).map(|it| words(vec![it])).collect(),
             labels: words(labels),
             kinds: words(kinds),
         }));

@@ -136,6 +136,7 @@ fn no_query_walks_over_the_jobs() {
         Query::Ready {
             labels: [].into(),
             kinds: [].into(),
+            confined_to: Vec::new(),
         },
         Query::Keeper,
         Query::Execution { job: job.clone() },

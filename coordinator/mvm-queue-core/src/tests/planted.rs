@@ -59,11 +59,7 @@ fn order_matters() {
 
 #[test]
 fn counting_matters() {
-    check(
-        0,
-        "job.losses + 1 >= job.losses_max",
-        "job.losses >= job.losses_max",
-    );
+    check(0, "job.losses + 1", "job.losses");
     check(1, "maximum - held", "maximum");
     check(
         0,

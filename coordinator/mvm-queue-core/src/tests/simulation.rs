@@ -19,9 +19,9 @@ use rand_pcg::{
 use self::workers::Running;
 use super::{Bug, invariants::Invariants};
 use crate::{
-    command::{Change, Command},
-    effect::Outcome,
-    id::{JobId, RequestId, UnixMillis},
+    command::{Change, Command, Expiry},
+    effect::{Effect, Outcome},
+    id::{FencingToken, JobId, RequestId, UnixMillis},
     keeper::{Keeper, KeeperConfig, Retention},
     model::Queue,
     query::{Answer, Query},
@@ -61,6 +61,13 @@ struct World {
     trouble: bool,
     /// Whether each applied command is looked at.
     watched: bool,
+    /// The end and the length of each lease, as its worker counts them, in milliseconds.
+    promised: BTreeMap<(JobId, FencingToken), (u64, u64)>,
+}
+
+/// Each node has its own setting.
+fn lease_of(node: usize) -> Duration {
+    LEASE * [1, 2, 4][node] / 2
 }
 
 fn keeper_config(node: usize, lease: Duration) -> KeeperConfig {
@@ -88,7 +95,7 @@ impl World {
             invariants: Invariants::default(),
             nodes: (0..NODES)
                 .map(|node| Node {
-                    keeper: Keeper::new(keeper_config(node, LEASE)),
+                    keeper: Keeper::new(keeper_config(node, lease_of(node))),
                     wall_off: 0,
                     up_at: 0,
                     running: Vec::new(),
@@ -104,6 +111,7 @@ impl World {
             requests: 0,
             trouble: true,
             watched: true,
+            promised: BTreeMap::new(),
         }
     }
 
@@ -142,10 +150,43 @@ impl World {
 
     /// The log takes a command.
     fn commit(&mut self, command: &Command) -> Result<Outcome, String> {
-        match self.watched {
-            true => self.invariants.apply(&mut self.queue, command),
-            false => Ok(self.queue.apply(command)),
+        if !self.watched {
+            return Ok(self.queue.apply(command));
         }
+        let outcome = self.invariants.apply(&mut self.queue, command)?;
+        match (&command.change, &outcome) {
+            (
+                Change::Claim {
+                    lease_ms: Some(length),
+                    ..
+                },
+                Ok(Effect::Claimed { claims }),
+            ) => {
+                for claim in claims {
+                    let lease = self.promised.entry((claim.job.clone(), claim.token));
+                    lease.or_insert((self.now + length, *length));
+                }
+            }
+            (Change::Renew { job, token }, Ok(_)) => {
+                let lease = self.promised.entry((job.clone(), *token));
+                lease.and_modify(|(end, length)| *end = self.now + *length);
+            }
+            (
+                Change::Expire {
+                    job,
+                    token,
+                    cause: Expiry::Lease { .. },
+                },
+                Ok(_),
+            ) => {
+                let lease = self.promised.get(&(job.clone(), *token));
+                if lease.is_some_and(|(end, _)| self.now < *end) {
+                    return Err(format!("the lease of {job} ended early"));
+                }
+            }
+            _ => {}
+        }
+        Ok(outcome)
     }
 
     /// A node proposes to the leader. No outcome means that it does not know.

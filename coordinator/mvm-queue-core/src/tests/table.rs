@@ -91,6 +91,8 @@ fn change(word: &str) -> Change {
             labels: [].into(),
             kinds: [].into(),
             start: false,
+            lease_ms: None,
+            confined_to: Vec::new(),
         },
         "start" => Change::Start { job, token },
         "renew" => Change::Renew { job, token },

@@ -2,7 +2,7 @@
 
 use rusqlite::Connection;
 
-use super::{database::Database, model::consistent};
+use super::{both, database::Database, model::consistent, pushes};
 use crate::{
     command::{Change, Command, Report},
     effect::Effect,
@@ -59,6 +59,36 @@ fn versions_before_the_first_release_are_refused() {
 }
 
 #[test]
+fn look_ups_need_no_upgrade_and_the_upgrade_finds_the_deployments() {
+    let mut database = Database(Connection::open_in_memory().unwrap());
+    database.0.execute_batch(VERSION_3).unwrap();
+    database
+        .0
+        .execute_batch("CREATE TABLE records (set_name, key, value)")
+        .unwrap();
+    for (job, sort) in [("event", 0), ("test", 1), ("deploy", 2)] {
+        let spec = pushes::spec(sort, job);
+        database
+            .transact(&sql::statements_at(
+                &pushes::command(job, both::submit(job, spec)),
+                5,
+            ))
+            .unwrap();
+    }
+    let read = |database: &Database, version| {
+        let queries = pushes::queries().into_iter().chain([crate::Query::Keeper]);
+        Vec::from_iter(queries.map(|query| database.rows(&sql::select_at(&query, version))))
+    };
+    let before = read(&database, 5);
+    let mark = sql::mark_deployments(&database.rows(&sql::job_names()));
+    database.transact(&sql::upgrade(5)).unwrap();
+    database.transact(&[mark]).unwrap();
+    assert_eq!(read(&database, 6), before);
+    let marked = sql::Statement::new("SELECT id AS row FROM jobs WHERE is_deployment", vec![]);
+    assert_eq!(database.rows(&marked), ["deploy"]);
+}
+
+#[test]
 fn jobs_of_version_3_go_on() {
     let mut database = Database(Connection::open_in_memory().unwrap());
     database.0.execute_batch(VERSION_3).unwrap();
@@ -83,6 +113,8 @@ fn jobs_of_version_3_go_on() {
         labels: [].into(),
         kinds: [].into(),
         start: false,
+        lease_ms: None,
+        confined_to: Vec::new(),
     };
     // A claim that found nothing says so again, and one that found a job has it.
     let claimed = |outcome| match outcome {
@@ -99,6 +131,8 @@ fn jobs_of_version_3_go_on() {
         labels: [].into(),
         kinds: ["nothing".to_owned()].into(),
         start: false,
+        lease_ms: None,
+        confined_to: Vec::new(),
     };
     assert_eq!(claimed(apply(&mut database, "r15", nothing)), [""; 0]);
 

@@ -1,8 +1,8 @@
 //! The gate for everything that older releases do not understand.
 //!
-//! The leader writes its version into the cluster's record once every member has reported it. An
-//! older node cannot decode a membership with a record. So it takes no later entry and no copy of
-//! the database, and cannot be elected. The leader does not admit it either.
+//! The leader writes a version into the cluster's record once every member has reported at least
+//! that one. An older node cannot decode a membership with that record. So it takes no later entry
+//! and no copy of the database, and cannot be elected. The leader does not admit it either.
 
 use std::{
     collections::BTreeMap,
@@ -34,7 +34,7 @@ pub(crate) async fn open_gate(replica: Weak<Replica>) {
         }
         let mut pause = replica.options().heartbeat;
         if replica.leads()
-            && !replica.is_upgraded()
+            && !replica.is_current()
             && let Err(reason) = replica.raise_version().await
         {
             tracing::debug!(reason, "the cluster is not upgraded yet");
@@ -46,8 +46,13 @@ pub(crate) async fn open_gate(replica: Weak<Replica>) {
 }
 
 impl Replica {
-    /// Whether every member understands this version's entries and messages. Asks no other node.
+    /// Whether the cluster has a record, so that no member is older than release e267d37b.
     pub fn is_upgraded(&self) -> bool {
+        self.record().version > 0
+    }
+
+    /// Whether every member understands this version's entries and messages. Asks no other node.
+    pub fn is_current(&self) -> bool {
         self.record().version >= VERSION
     }
 
@@ -66,49 +71,65 @@ impl Replica {
     async fn raise_version(&self) -> Result<(), String> {
         let members = self.members();
         // Without the lock, so that a silent member does not delay admissions.
-        let record = self.upgraded_record(members.membership(), None).await?;
+        let record = self.raised_record(members.membership(), None).await?;
+        let version = record.version;
         let _one_at_a_time = self.admitting.lock().await;
         self.settle_members().await?;
         self.write_record(&members, record).await?;
         tracing::info!(
-            version = VERSION,
+            version,
             "all members are upgraded; older releases can no longer take part"
         );
         Ok(())
     }
 
-    /// Returns the record with this version, if all members understand it.
-    ///
-    /// A member that is gone for good would prevent its own removal. So if one is `leaving`, it
-    /// need not answer, and neither need those that are configured or in Raft but not both.
+    /// Returns the record, or a first one if all members understand it.
     pub(crate) async fn upgraded_record(
         &self,
         members: &Membership,
         leaving: Option<u64>,
     ) -> Result<Record, String> {
-        let mut record = Record::clone(&record_of(members));
-        if record.version >= VERSION {
-            return Ok(record);
+        match record_of(members) {
+            record if record.version > 0 => Ok(Record::clone(&record)),
+            _ => self.raised_record(members, leaving).await,
         }
+    }
+
+    /// Returns the record with the lowest version of the members, if that is a higher one.
+    ///
+    /// A member that is gone for good would prevent its own removal. So if one is `leaving`, it
+    /// need not answer, and neither need those that are configured or in Raft but not both.
+    async fn raised_record(
+        &self,
+        members: &Membership,
+        leaving: Option<u64>,
+    ) -> Result<Record, String> {
+        let mut record = Record::clone(&record_of(members));
+        let recorded = record.version;
         let listings = self.listings(members);
         let others = listings.iter().filter(|(node, _)| **node != self.node());
         let checks = others.map(async |(node, listing)| {
             let directory = directory_in(members, *node);
             let is_partial = directory.is_none() || listing.address.host.is_empty();
             match self.version_of(*node, directory).await {
-                Ok(version) if version >= VERSION => Ok(()),
+                Ok(version) if version > recorded => Ok(version),
                 Ok(_) => Err(runs_older_release(*node)),
-                Err(_) if leaving.is_some_and(|leaving| leaving == *node || is_partial) => Ok(()),
+                Err(_) if leaving.is_some_and(|leaving| leaving == *node || is_partial) => {
+                    Ok(VERSION)
+                }
                 Err(cause) => Err(format!(
                     "node {node} does not answer ({cause}), and may run an older release; \
                      start it or remove it first"
                 )),
             }
         });
-        let checks = join_all(checks).await;
-        checks.into_iter().collect::<Result<(), String>>()?;
         record.version = VERSION;
-        record.listings.extend(listings);
+        for version in join_all(checks).await {
+            record.version = record.version.min(version?);
+        }
+        if recorded == 0 {
+            record.listings.extend(listings);
+        }
         Ok(record)
     }
 

@@ -158,6 +158,25 @@ async fn the_gate_waits_for_every_member_and_then_keeps_older_nodes_out() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_change_at_the_first_version_until_all_have_the_second() {
+    let mut cluster = Cluster::with_older(3, &[3]).await;
+    assert_eq!(cluster.change(2, TransferLeadership(Some(1))).await, Done);
+    cluster.network.set_previous(Some(3));
+    cluster.network.set_older(&[]);
+    sleep(WHILE).await;
+    assert_eq!(cluster.change(2, Add(3, address(3))).await, Done);
+    let leader = cluster.leader().await;
+    assert!(leader.is_upgraded() && !leader.is_current());
+    cluster.network.set_previous(None);
+    wait_until("the gate opens", || leader.is_current()).await;
+
+    cluster.kill(3).await;
+    cluster.network.set_previous(Some(3));
+    let older = cluster.start_empty(3).await;
+    assert!(refusal(&cluster, &older).await.contains("older release"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn voters_that_an_older_release_could_not_remove_are_removed() {
     let cluster = Cluster::with_older(5, &[4, 5]).await;
     cluster.kill(4).await;

@@ -41,6 +41,8 @@ struct Inner {
     configured: Arc<Addresses>,
     /// The nodes that reject the requests which release b3ee9370 does not know.
     older: BTreeSet<u64>,
+    /// The node that reports the version of release e267d37b.
+    previous: Option<u64>,
     replicas: BTreeMap<u64, Arc<Replica>>,
     cut: BTreeSet<(u64, u64)>,
     /// Of so many messages one is lost; 0 for none.
@@ -64,6 +66,7 @@ impl Network {
             random: Pcg64Mcg::seed_from_u64(seed),
             configured: Arc::default(),
             older: BTreeSet::new(),
+            previous: None,
             replicas: BTreeMap::new(),
             cut: BTreeSet::new(),
             lossy: 0,
@@ -87,6 +90,10 @@ impl Network {
 
     pub(super) fn set_older(&self, nodes: &[u64]) {
         self.inner().older = nodes.iter().copied().collect();
+    }
+
+    pub(super) fn set_previous(&self, node: Option<u64>) {
+        self.inner().previous = node;
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -233,6 +240,11 @@ impl Wire for End {
                         Envelope::decode(message.clone()).unwrap().asked
                 {
                     return Err(NoAnswer::NotSent("unknown request".into()));
+                }
+                if network.inner().previous == Some(node)
+                    && let Request::Version = Envelope::decode(message.clone()).unwrap().asked
+                {
+                    return Ok(crate::wire::Response::Version(1).encode());
                 }
                 // What has arrived is done, whether or not anybody waits for it.
                 let answering = tokio::spawn({

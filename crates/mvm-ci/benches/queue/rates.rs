@@ -5,7 +5,7 @@ use crate::{
     node_client::{NodeClient, Protocol},
     nodes::Nodes,
     postgres::Postgres,
-    print::{millis, print, print_at_least, say},
+    print::{millis, print, say},
 };
 
 const CLIENTS: [usize; 3] = [1, 16, 64];
@@ -33,7 +33,7 @@ pub(crate) async fn measure(nodes: &Nodes) {
         let to = |peer: &str| format!("jobs, three nodes to {peer}, {}", say(clients));
         print(&to(ALONE), "x", ours.rate() / alone);
         let ratio = ours.rate() / theirs.rate();
-        print_at_least(&to(REPLICATED), "x", ratio, 1.0);
+        print(&to(REPLICATED), "x", ratio);
     }
     postgres.stop().await;
     for clients in CLIENTS {

@@ -105,6 +105,8 @@ impl Node {
             labels: [].into(),
             kinds: [].into(),
             start: false,
+            lease_ms: None,
+            confined_to: Vec::new(),
         });
         self.change(Change::Start {
             job: JobId(id.into()),

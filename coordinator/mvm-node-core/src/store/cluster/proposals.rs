@@ -79,8 +79,13 @@ impl ClusterStore {
                 proposal => proposal,
             }
         };
-        if command.change.needs_upgrade() && !local.replica.is_upgraded() {
-            return Box::pin(propose_compatibly(command.clone(), propose)).await;
+        let version = local.leader_version();
+        if command.change.version() > version {
+            let read = |query| async move {
+                self.read_from(local, leader, &query, deadline.refuse_at)
+                    .await
+            };
+            return Box::pin(propose_compatibly(version, command.clone(), propose, read)).await;
         }
         propose(command.clone()).await
     }

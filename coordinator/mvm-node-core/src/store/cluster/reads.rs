@@ -32,7 +32,7 @@ impl ClusterStore {
             cause: Unavailable::LeaderUnreachable { leader, detail },
         };
         // An older leader cannot answer this query, but can say how far this replica must be.
-        let reads_here = query.fallback().is_some() && !local.replica.is_upgraded();
+        let reads_here = query.version() > local.leader_version();
         let forwarded = if reads_here { &Query::Stats } else { query };
         match self
             .peers

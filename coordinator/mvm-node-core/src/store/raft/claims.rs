@@ -11,12 +11,19 @@ impl LocalRaft {
     /// Returns whether a linearizable read shows that this is a new claim for which no job is
     /// ready. In any doubt it returns `false`, and the log decides.
     pub(super) async fn is_empty_claim(&self, command: &Command, give_up_at: Instant) -> bool {
-        let Change::Claim { labels, kinds, .. } = &command.change else {
+        let Change::Claim {
+            labels,
+            kinds,
+            confined_to,
+            ..
+        } = &command.change
+        else {
             return false;
         };
         let ready = Query::Ready {
             labels: labels.clone(),
             kinds: kinds.clone(),
+            confined_to: confined_to.clone(),
         };
         let none = Ok(Answer::Ready { count: 0 });
         let check = async {

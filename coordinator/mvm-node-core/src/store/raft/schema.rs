@@ -5,7 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mvm_queue_core::sql::{self, Statement, TooOld};
+use mvm_queue_core::{
+    Query,
+    sql::{self, TooOld},
+};
 
 use super::LocalRaft;
 use crate::store::{GIVE_UP_AFTER, peers::until};
@@ -17,7 +20,7 @@ impl LocalRaft {
     /// Waits until this replica has at least this version, and upgrades it if this node leads.
     pub(crate) async fn reach_schema(&self, wanted: i64) -> Result<(), TooOld> {
         loop {
-            if let Some(version) = self.schema_version().await {
+            if let Ok(version) = self.schema_version().await {
                 sql::check_version(version)?;
                 if version >= wanted {
                     return Ok(());
@@ -30,42 +33,68 @@ impl LocalRaft {
         }
     }
 
-    /// Waits until every member is upgraded, and then for the current schema.
+    /// Upgrades the schema as far as the members allow, until it is current.
+    ///
+    /// From version 4 it goes straight to 6. That serves release e267d37b too, as long as no leader
+    /// uses more than [`Self::version`].
     pub(crate) async fn upgrade_schema(&self) {
-        while !self.replica.is_upgraded() {
-            tokio::time::sleep(POLL_INTERVAL).await;
+        for version in [sql::RECORDS_VERSION, sql::VERSION] {
+            while self.leader_version() < version {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            // The schema of a node that serves is not too old.
+            let _ = self.reach_schema(version).await;
         }
-        // The schema of a node that serves is not too old.
-        let _ = self.reach_schema(sql::VERSION).await;
     }
 
-    /// Returns whether this replica is known to lack the current schema.
-    pub(super) async fn has_old_schema(&self) -> bool {
-        !self.is_schema_current.load(Ordering::Relaxed)
-            && self
-                .schema_version()
-                .await
-                .is_some_and(|version| version < sql::VERSION)
+    /// Returns the version of the changes and queries that every possible leader knows.
+    pub(crate) fn leader_version(&self) -> i64 {
+        if self.replica.is_current() {
+            sql::VERSION
+        } else if self.replica.is_upgraded() {
+            sql::RECORDS_VERSION
+        } else {
+            sql::SERVING_VERSION_MIN
+        }
     }
 
-    async fn schema_version(&self) -> Option<i64> {
-        let query = Statement {
-            sql: sql::VERSION_QUERY.into(),
-            parameters: Vec::new(),
-        };
-        let rows = self.replica.glance(&query).await.ok()?;
-        let version = rows.first()?.parse().ok()?;
-        self.is_schema_current
-            .fetch_or(version >= sql::VERSION, Ordering::Relaxed);
-        Some(version)
+    /// Returns the version that may be used on this replica.
+    pub(super) async fn version(&self) -> Result<i64, String> {
+        let allowed = self.leader_version().max(sql::RECORDS_VERSION);
+        if self.schema.load(Ordering::Relaxed) >= allowed {
+            return Ok(allowed);
+        }
+        Ok(self.schema_version().await?.min(allowed))
+    }
+
+    async fn schema_version(&self) -> Result<i64, String> {
+        let statement = sql::select(&Query::SchemaVersion);
+        let row = self.replica.glance(&statement).await?.concat();
+        let version = row.parse::<i64>().map_err(|error| error.to_string())?;
+        self.schema.fetch_max(version, Ordering::Relaxed);
+        Ok(version)
+    }
+
+    async fn mark_deployments(&self) -> Option<sql::Statement> {
+        self.barrier(Instant::now() + GIVE_UP_AFTER).await.ok()?;
+        let names = self.replica.read(&sql::job_names()).await.ok()?;
+        Some(sql::mark_deployments(&names))
     }
 
     /// Proposes the upgrade, and returns whether it was applied. A repetition changes nothing.
     async fn write_schema(&self, from: i64) -> bool {
-        let written = self.replica.write(sql::upgrade(from), None);
+        let _no_commands = self.upgrading.write().await;
+        let mut statements = sql::upgrade(from);
+        if from == sql::RECORDS_VERSION {
+            let Some(mark) = self.mark_deployments().await else {
+                return false;
+            };
+            statements.push(mark);
+        }
+        let written = self.replica.write(statements, None);
         if let Some(Err(error)) = until(Instant::now() + GIVE_UP_AFTER, written).await {
             tracing::warn!(%error, "could not create the tables; trying again");
         }
-        self.schema_version().await > Some(from)
+        self.schema_version().await.ok() > Some(from)
     }
 }

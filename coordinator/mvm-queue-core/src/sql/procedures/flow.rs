@@ -131,7 +131,8 @@ pub(super) fn pause() -> Procedure {
             UPDATE jobs SET paused = NEW.reason, waits_for = iif(state = 'pending', 'paused', NULL),
                 updated_at_ms = NEW.at WHERE id = NEW.job;",
             decide = decide(&format!(
-                "WHEN job.finished_at_ms IS NOT NULL OR (job.state <> 'pending' AND job.kind <> '{FLOW_KIND}')
+                "WHEN job.is_deployment AND job.state = 'claimed' THEN 'paused'
+                WHEN job.finished_at_ms IS NOT NULL OR (job.state <> 'pending' AND job.kind <> '{FLOW_KIND}')
                     THEN 'cannot_pause' ELSE 'paused'"
             )),
             unless = unless("paused"),

@@ -89,10 +89,14 @@ impl Cluster {
         };
         let mut world = World::new(seed, bug);
         world.watched = false;
-        if lie == Some(Lie::EndsLeasesEarly) {
-            for (number, node) in world.nodes.iter_mut().enumerate() {
-                node.keeper = Keeper::new(keeper_config(number, LEASE / 3));
-            }
+        // These claims store no length, so the leader's counts.
+        let divisor = if lie == Some(Lie::EndsLeasesEarly) {
+            3
+        } else {
+            1
+        };
+        for (number, node) in world.nodes.iter_mut().enumerate() {
+            node.keeper = Keeper::new(keeper_config(number, LEASE / divisor));
         }
         Cluster {
             processes: plan.processes(),
@@ -317,6 +321,8 @@ impl Cluster {
                 labels: BTreeSet::new(),
                 kinds: kinds.iter().cloned().collect(),
                 start: false,
+                lease_ms: None,
+                confined_to: Vec::new(),
             },
             Action::Start { job, token: of } => Change::Start {
                 job: id(job),

@@ -1,6 +1,6 @@
 //! The workers of the nodes: they claim jobs, run them, add to journals, park workflows, and report how jobs ended.
 
-use super::{STEP_MS, WALL, World};
+use super::{STEP_MS, WALL, World, lease_of};
 use crate::{
     command::{Change, Report},
     effect::Effect,
@@ -141,6 +141,8 @@ impl World {
                         },
                         kinds: [].into(),
                         start: false,
+                        lease_ms: lease_of(node).as_millis().try_into().ok(),
+                        confined_to: Vec::new(),
                     },
                 )
             }
