@@ -14,6 +14,8 @@ use crate::RepositoryUrl;
 pub const WORKSPACE: &str = "/workspace";
 /// The kind of these jobs. Workers of earlier releases never claim it.
 pub const KIND: &str = "machine";
+/// The field of a machine job's result with the number of artifacts that its runner kept.
+pub const KEPT_FIELD: &str = "artifacts";
 /// Begins the label of a size.
 pub const SIZE_PREFIX: &str = "size:";
 /// The size of jobs that ask for none.
