@@ -185,7 +185,14 @@ pub(crate) async fn dispatch(
         }
         return abandon(world, repository, id, attempt, push).await;
     }
-    match assign(world, repository, id, task, recorded, deploys, tests_only).await? {
+    // Without a list, this push may be older than the record, whose loss would repeat a deployment.
+    let is_stray = head.is_none()
+        && last.is_some_and(|it| it != push.revision && Some(it) != push.before.as_deref());
+    let owner = match is_stray {
+        true => Some(id.clone()),
+        false => assign(world, repository, id, task, recorded, deploys, tests_only).await?,
+    };
+    match owner {
         Some(owner) if owner != *id => {
             // A branch may be without a job file, but its pull request may not.
             if let Some(path) = &repository.jobs_file

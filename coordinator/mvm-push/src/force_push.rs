@@ -7,8 +7,9 @@ use crate::{
     Push, World,
     cancel::cancel_replaced,
     heads, holds,
-    keys::{is_rerun, revision_of},
+    keys::revision_of,
     repository::{NO_COMMIT, Repository},
+    turns::deliberate,
 };
 
 /// Their backoff adds up to about a minute. A list that shows the previous commit for longer is
@@ -82,6 +83,8 @@ impl Comparison {
         push: Push,
     ) -> Result<(), String> {
         match &self.problem {
+            #[cfg(test)]
+            _ if world.has_bug(crate::world::Bug::DeploysInDoubt) => Ok(()),
             Some(problem)
                 if !holds::doubt(world, task, push, self.undecided.clone()).await?
                     && attempt <= LAGGING_ATTEMPTS =>
@@ -106,7 +109,8 @@ pub(crate) async fn compare(
     push: &Push,
     commits: &[String],
 ) -> Result<(), String> {
-    let is_concerned = |job: &Job| !(is_rerun(job) && job.id > *id);
+    let reruns = deliberate(world, push, &world.unfinished(push).await?).await?;
+    let is_concerned = |job: &Job| !(reruns.contains(&job.id) && job.id > *id);
     let (waiting, mut commits) = (world.undeployed(push).await?, commits.to_vec());
     commits.retain(|commit| {
         waiting

@@ -3,12 +3,36 @@
 
 use std::collections::BTreeSet;
 
-use mvm_queue_core::{Lookup, UnixMillis};
+use mvm_queue_core::{JobId, Lookup, UnixMillis};
 
 use crate::{Push, Task, World, keys::ref_key, repository::NO_COMMIT};
 
 /// Longer than a task is retried.
 const REORDERED_WITHIN_MS: i64 = 24 * 3_600_000;
+
+/// A forge's list may still show a commit this long after the webhook that has replaced it.
+const LIST_LAGS_MS: i64 = 15_000;
+
+/// Returns the latest webhook that has moved a branch away from a push's commit, with its task, if
+/// a list from the time `listed` may not show that yet.
+pub(crate) async fn just_left(
+    world: &dyn World,
+    push: &Push,
+    listed: UnixMillis,
+) -> Result<Option<(JobId, Push)>, String> {
+    let mut tasks = world.search(Lookup::Left(push.revision.clone()));
+    while let Some(task) = tasks.next().await?
+        && task.created_at_ms.0 >= listed.0 - LIST_LAGS_MS
+    {
+        if let Some(Task::Dispatch(event)) = Task::of(&task.spec)
+            && ref_key(&event) == ref_key(push)
+            && event.revision != push.revision
+        {
+            return Ok(Some((task.id, event)));
+        }
+    }
+    Ok(None)
+}
 
 /// Recent pushes of one ref. Those of a pull request are in the order of their arrival.
 pub(crate) struct History(Vec<Push>);

@@ -4,14 +4,15 @@
 //! no crash leaves a deployment paused.
 
 use mvm_queue_core::{
-    Change, DEPENDENCIES_MAX, Expiry, Job, JobId, JobSpec, JobState, Lookup, Refusal,
+    Change, DEPENDENCIES_MAX, Expiry, Job, JobId, JobSpec, JobState, Lookup, Refusal, Report,
 };
 
 use crate::{
     Push, Task, World,
     keys::{key_in, ref_key, revision_of},
     results::is_unknown,
-    task::key, turns::deliberate,
+    task::key,
+    turns::deliberate,
 };
 
 /// The first version of the queue's schema with which every member knows these tasks.
@@ -21,11 +22,25 @@ const REASON: &str = "the forge has not confirmed that this commit is still on i
 /// Holds each waiting deployment of the ref that is in doubt.
 pub(crate) async fn hold_all(world: &dyn World, push: &Push) -> Result<(), String> {
     for job in world.undeployed(push).await? {
-        if job.paused.is_none() || resumers(world, &job.id).await?.is_empty() {
+        if job.paused.is_none() || !stays_held(world, &job.id).await? {
             hold(world, push, &job).await?;
         }
     }
     Ok(())
+}
+
+/// Returns whether a job stays paused until a task has looked at the events that are stored now.
+async fn stays_held(world: &dyn World, job: &JobId) -> Result<bool, String> {
+    let tasks = resumers(world, job).await?;
+    // One that runs may have looked already, so it must start over.
+    for task in tasks.iter().filter(|it| it.state.is_held()) {
+        let (job, token, report) = (task.id.clone(), task.token, Report::Lost);
+        world
+            .propose(Change::Finish { job, token, report })
+            .await
+            .map(drop)?;
+    }
+    Ok(!tasks.is_empty() && world.get(job).await?.is_some_and(|it| it.paused.is_some()))
 }
 
 /// Submits a [`Task::Compare`], which holds the deployments of these commits. Returns false while
@@ -61,7 +76,7 @@ pub(crate) async fn changes(
     let mut awaited = Vec::new();
     for (task, event) in undecided(world, push, commit).await? {
         // A forced rerun that follows the task is deliberate.
-if !(is_forced && *job > task)
+        if !(is_forced && *job > task)
             && world
                 .of_key(key(&[&release_cause(job, &event)]))
                 .await?
@@ -117,14 +132,15 @@ pub(crate) async fn resume(
             return Ok(());
         }
     }
-    world
-        .propose(Change::Resume {
-            job: job.id.clone(),
-        })
-        .await
-        .map(drop)?;
-    // An event may have arrived meanwhile, and found the job paused.
-    hold(world, push, &job).await.map(drop)
+    // The renewal is refused if an event has arrived meanwhile, and found the job paused.
+    let changes = vec![
+        Change::Renew {
+            job: task.id,
+            token: task.token,
+        },
+        Change::Resume { job: job.id },
+    ];
+    world.propose(Change::All { changes }).await.map(drop)
 }
 
 /// Shows the ref's holds in their statuses. Most holds last a moment, so only a task that has
@@ -185,7 +201,7 @@ pub async fn release(world: &dyn World, id: &JobId) -> Result<Result<(), Refusal
 /// Returns whether the job is in doubt.
 async fn hold(world: &dyn World, push: &Push, job: &Job) -> Result<bool, String> {
     let forced = deliberate(world, push, std::slice::from_ref(job)).await?;
-let changes = changes(world, push, &job.id, revision_of(job), !forced.is_empty()).await?;
+    let changes = changes(world, push, &job.id, revision_of(job), !forced.is_empty()).await?;
     if changes.is_empty() {
         return Ok(false);
     }

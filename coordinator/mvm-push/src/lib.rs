@@ -44,6 +44,8 @@ mod submit;
 mod suggestion;
 mod tags;
 mod task;
+#[cfg(test)]
+mod tests;
 mod turns;
 mod world;
 

@@ -25,6 +25,8 @@ pub(crate) struct Submitter<'a> {
     pub(crate) push_id: &'a JobId,
     /// The task that does this.
     pub(crate) task: &'a JobId,
+    /// The name of the job that a user runs again with `--force`.
+    pub(crate) forced: Option<&'a str>,
     pub(crate) current: Vec<Job>,
 }
 
@@ -45,6 +47,7 @@ pub(crate) async fn submit_push(
         push,
         push_id: task,
         task,
+        forced: None,
         current: Vec::new(),
     };
     for job in &plan.jobs {
@@ -67,7 +70,7 @@ pub(crate) async fn submit_push(
 }
 
 impl Submitter<'_> {
-    /// Submits a job once for its key. If it cannot start, it is cancelled at once, with the reason.
+    /// Submits a job once for its key. If it cannot start, it is cancelled with the reason.
     pub(crate) async fn submit(
         &mut self,
         job: &PlannedJob,
@@ -101,12 +104,12 @@ impl Submitter<'_> {
         let id = match obstacle.map_or_else(|| self.spec(job), Err) {
             Ok(mut spec) => {
                 let (world, id) = (self.world, self.world.new_id());
-                let mut changes = self.turns().take(job, &id);
+                let is_forced = self.forced == Some(&job.name);
+                let mut changes = self.turns().take(job, &id, is_forced);
                 if job.deployment {
                     spec.dependencies.extend(self.gate(job).await?);
-                    let is_rerun = self.task != self.push_id;
                     changes.extend(
-                        holds::changes(world, self.push, &id, &self.push.revision, is_rerun)
+                        holds::changes(world, self.push, &id, &self.push.revision, is_forced)
                             .await?,
                     );
                 }

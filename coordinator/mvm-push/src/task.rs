@@ -50,6 +50,9 @@ pub struct Turn {
     /// The job's own name, or that of the deployment that it needs.
     pub(crate) deployment: String,
     pub(crate) target: Option<String>,
+    /// Whether a user has asked for this very job with `--force`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) forced: bool,
 }
 
 /// A job, and the commit status that shows it.

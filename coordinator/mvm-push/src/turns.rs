@@ -10,7 +10,7 @@ use mvm_text::quoted;
 
 use crate::{
     Push, TASK_KIND, Task, Turn, World,
-    keys::{Role, key_in, name_of, ref_key},
+    keys::{Role, is_rerun, key_in, name_of, ref_key},
     plan::Plan,
     repository::PlannedJob,
     task::key,
@@ -37,7 +37,7 @@ pub(crate) struct Turns<'a> {
 
 impl<'a> Turns<'a> {
     /// Returns the changes that give a new job its turns.
-    pub(crate) fn take(self, job: &'a PlannedJob, id: &JobId) -> Vec<Change> {
+    pub(crate) fn take(self, job: &'a PlannedJob, id: &JobId, forced: bool) -> Vec<Change> {
         let mut used = self.used_by(job);
         used.dedup_by_key(|it| it.target.clone());
         let take = |deployment: &PlannedJob| {
@@ -46,15 +46,16 @@ impl<'a> Turns<'a> {
                 push_id: self.push_id.clone(),
                 deployment: deployment.name.clone(),
                 target: deployment.target.clone(),
+                forced,
             };
             let marker = Task::Marker {
                 push: self.push.clone(),
                 name: job.name.clone(),
                 turn: Some(turn),
             };
-            let cause = format!("{id} {}", deployment.name);
+            let cause = cause(id, &deployment.name);
             let spec = JobSpec {
-                idempotency_key: key_in(&self.group(), &cause),
+                idempotency_key: key_in(&group(self.push), &cause),
                 concurrency: Some(Concurrency {
                     key: self.target(deployment),
                     limit: 1,
@@ -71,7 +72,7 @@ impl<'a> Turns<'a> {
         let (mut earlier, mut known) = (BTreeSet::new(), BTreeSet::new());
         for marker in self
             .world
-            .find(Lookup::UnfinishedOfGroup(self.group()))
+            .find(Lookup::UnfinishedOfGroup(group(self.push)))
             .await?
         {
             if let Some(Task::Marker {
@@ -80,6 +81,13 @@ impl<'a> Turns<'a> {
                 ..
             }) = Task::of(&marker.spec)
             {
+                #[cfg(test)]
+                if self.world.has_bug(crate::world::Bug::OrdersByName)
+                    && name_of(&marker) != deployment.name
+                {
+                    known.insert(turn.job);
+                    continue;
+                }
                 if self.precedes(&push, &turn, deployment) {
                     earlier.insert(turn.job.clone());
                 }
@@ -135,9 +143,7 @@ impl<'a> Turns<'a> {
             return Ok(None);
         }
         for deployment in self.used_by(job) {
-            let mut markers = self
-                .world
-                .search(Lookup::Concurrency(self.target(deployment)));
+            let mut markers = self.world.search(Lookup::Group(group(self.push)));
             while let Some(marker) = markers.next().await?
                 && marker.id > *self.push_id
             {
@@ -149,6 +155,9 @@ impl<'a> Turns<'a> {
                 else {
                     continue;
                 };
+                if !self.precedes(&push, &turn, deployment) {
+                    continue;
+                }
                 let is_ours = push.revision == self.push.revision;
                 if is_ours && name == deployment.name {
                     break;
@@ -194,10 +203,37 @@ impl<'a> Turns<'a> {
     fn target(self, deployment: &PlannedJob) -> String {
         target_key(self.push, deployment.target.as_deref())
     }
+}
 
-    fn group(self) -> String {
-        key(&["turns", self.push.repository.identity()])
+fn group(push: &Push) -> String {
+    key(&["turns", push.repository.identity()])
+}
+
+fn cause(job: &JobId, deployment: &str) -> String {
+    format!("{job} {deployment}")
+}
+
+/// Returns the reruns among some jobs of a ref, except for the deployments that nobody has forced.
+pub(crate) async fn deliberate(
+    world: &dyn World,
+    push: &Push,
+    jobs: &[Job],
+) -> Result<Vec<JobId>, String> {
+    let mut found = Vec::new();
+    for job in jobs.iter().filter(|job| is_rerun(job)) {
+        let key = key_in(&group(push), &cause(&job.id, name_of(job)));
+        match world
+            .of_key(key.unwrap_or_default())
+            .await?
+            .and_then(|it| Task::of(&it.spec))
+        {
+            Some(Task::Marker {
+                turn: Some(turn), ..
+            }) if !turn.forced => {}
+            _ => found.push(job.id.clone()),
+        }
     }
+    Ok(found)
 }
 
 /// Returns the unfinished jobs whose turn at its target a deployment waits for, the oldest first.

@@ -26,6 +26,21 @@ pub trait World: ForgeApi + Sync {
     fn secret(&self, file: &Path) -> io::Result<String>;
     /// Shows the administrator a task that has failed, or that one has succeeded since.
     fn set_problem(&self, repository: &Repository, problem: Option<(&JobId, &str)>);
+    /// Returns whether a bug is planted.
+    #[cfg(test)]
+    fn has_bug(&self, bug: Bug) -> bool;
+}
+
+/// A mistake of an earlier release, which the simulation must find.
+#[cfg(test)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Bug {
+    /// A deployment waits only for those of its own name.
+    OrdersByName,
+    /// Any event deploys a head that has no jobs yet.
+    DeploysUnmovedRefs,
+    /// A failed comparison counts as no force push.
+    DeploysInDoubt,
 }
 
 /// The requests to a repository's forge.

@@ -10,7 +10,7 @@ use crate::{
     World,
     dispatch::{head, received},
     heads,
-    history::History,
+    history::{History, just_left},
     keys::{Role, job_key, name_of, rerun_key},
     plan::{Plan, plan},
     repository::{NO_COMMIT, PlannedJob, Repository},
@@ -31,7 +31,7 @@ pub(crate) async fn perform(
 ) -> Result<Value, String> {
     let rerun = Rerun::read(world, repository, check).await?;
     let result = match rerun.permit(force).await {
-        Ok(()) => Ok(rerun.submit(task).await?),
+        Ok(()) => Ok(rerun.submit(task, force).await?),
         Err(RerunError::Unavailable(problem)) => return Err(problem),
         Err(refusal) => Err(refusal),
     };
@@ -125,9 +125,9 @@ impl<'a> Rerun<'a> {
         }
     }
 
-    /// Returns the new job. Each decision follows from the stored jobs, so a later attempt continues
-    /// where this one stops.
-    async fn submit(&self, task: &JobId) -> Result<JobId, String> {
+    /// Returns the new job. Each decision follows from the stored jobs, so a later attempt
+    /// continues where this one stops.
+    async fn submit(&self, task: &JobId, force: bool) -> Result<JobId, String> {
         let Check {
             push, name, job, ..
         } = self.check;
@@ -139,6 +139,7 @@ impl<'a> Rerun<'a> {
             push,
             push_id,
             task,
+            forced: force.then_some(name),
             current: Vec::new(),
         };
         let is_open = self.run_of(name).is_some_and(|run| run.id == *job);
@@ -248,12 +249,15 @@ impl<'a> Rerun<'a> {
         let push = &check.push;
         let received = received(world, check.push_id()).await?;
         let history = History::read(world, push, received, Default::default()).await?;
-        let mut head = head(world, repository, push, &history).await?;
+        let (listed, mut head) = (world.now(), head(world, repository, push, &history).await?);
         if head == push.revision && !push.fork {
             // The forge's list may lag behind its webhooks.
-            head = heads::recorded(world, repository, push)
-                .await?
-                .map_or(head, |it| it.commit);
+            let recorded = heads::recorded(world, repository, push).await?;
+            let owner = recorded.as_ref().and_then(|it| it.task.as_ref());
+            head = match just_left(world, push, listed).await? {
+                Some((left, event)) if Some(&left) > owner => event.revision,
+                _ => recorded.map_or(head, |it| it.commit),
+            };
         }
         let name = quoted(&push.branch).to_string();
         let cause = match deployment {
@@ -288,7 +292,9 @@ impl<'a> Rerun<'a> {
     }
 
     fn run_of(&self, name: &str) -> Option<&Job> {
-        self.current.iter().find(|run| name_of(run) == name)
+        // A push and its pull request may each have an error for the jobs file.
+        let runs = self.current.iter().filter(|run| name_of(run) == name);
+        runs.min_by_key(|run| run.id != self.check.job)
     }
 }
 

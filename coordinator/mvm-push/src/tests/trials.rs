@@ -1,0 +1,274 @@
+//! Known cases, step by step and without drawn faults. The invariants are checked here too.
+
+use mvm_queue_core::JobId;
+
+use super::{
+    files::{CHAIN, File, NAMED, NAMED_CHAIN, PLAIN, RENAMED, SHARDED, TIME_LIMIT_MS},
+    forge::{Commit, NONE, Request, event},
+    run::{ROOT, Run},
+    state::{Fate, State},
+};
+use crate::Status;
+
+/// Enough for the tasks of an event.
+const MOMENT_MS: i64 = 2_000;
+const MINUTE_MS: i64 = 60_000;
+
+fn cluster(forge: &str) -> Run {
+    let mut state = State::new(0);
+    state.is_logged = true;
+    Run::new(state, forge, PLAIN)
+}
+
+impl Run {
+    /// Pushes to `main`, and decides the first attempt of one job.
+    fn push_with(&mut self, file: File, name: &str, fate: Fate) -> Commit {
+        let head = self.state.get().forge.head("main");
+        let commit = self.push("main", head, file);
+        self.state.get().fates.insert((commit, name.into()), fate);
+        self.pass(MOMENT_MS);
+        commit
+    }
+
+    /// Lets the list lag behind the last move.
+    fn lag(&self, millis: i64) {
+        let state = &mut *self.state.get();
+        state.forge.moves.last_mut().unwrap().listed_ms += millis;
+    }
+
+    fn id(&self, commit: Commit, name: &str) -> JobId {
+        let state = self.state.get();
+        state
+            .truth
+            .jobs
+            .values()
+            .rfind(|it| it.commit == commit && it.name == name)
+            .unwrap()
+            .id
+            .clone()
+    }
+
+    fn status(&self, commit: Commit, name: &str) -> Status {
+        let forge = &self.state.get().forge;
+        forge.statuses[&forge.status_key("main", commit, name)].clone()
+    }
+
+    #[track_caller]
+    fn shows(&self, commit: Commit, name: &str, part: &str) {
+        let status = self.status(commit, name);
+        assert!(
+            matches!(&status, Status::Waiting(it) | Status::Error(it) if it.contains(part)),
+            "{status:?}"
+        );
+    }
+
+    fn deployed(&self) -> Vec<Commit> {
+        self.state
+            .get()
+            .truth
+            .deployed()
+            .map(|it| it.commit)
+            .collect()
+    }
+
+    #[track_caller]
+    fn ends_with(&mut self, deployed: &[Commit]) {
+        assert_eq!(self.finish(), Ok(()));
+        assert_eq!(self.deployed(), deployed);
+    }
+}
+
+#[test]
+fn the_next_push_waits_for_the_smoke_test_and_production() {
+    let mut run = cluster("github");
+    let old = run.push_with(CHAIN, "smoke", Fate::Slow);
+    let new = run.push("main", old, CHAIN);
+    run.ends_with(&[old, old, new, new]);
+}
+
+#[test]
+fn an_edited_deployment_waits_and_names_the_commit_before_it() {
+    for (first, second) in [(PLAIN, RENAMED), (PLAIN, NAMED), (NAMED, RENAMED)] {
+        let mut run = cluster("github");
+        let old = run.push_with(first, "test", Fate::Slow);
+        let new = run.push_with(second, "test", Fate::Passes);
+        run.shows(new, second[0].name, &format!("{old:08}"));
+        run.ends_with(&[old, new]);
+    }
+}
+
+#[test]
+fn deployments_that_were_stored_without_turns_keep_their_place() {
+    for (first, second, file) in [
+        ("main", "main", RENAMED),
+        ("main", "main", NAMED),
+        ("v1", "v2", PLAIN),
+    ] {
+        let mut run = cluster("github");
+        run.state.get().omits_turns = true;
+        let old = run.push(first, ROOT, PLAIN);
+        run.state
+            .get()
+            .fates
+            .insert((old, "test".into()), Fate::Slow);
+        run.pass(MOMENT_MS);
+        run.state.get().omits_turns = false;
+        let new = run.push(second, old, file);
+        run.pass(2 * MINUTE_MS);
+        assert_eq!(run.state.get().verdict, Ok(()));
+        assert_eq!(run.deployed(), [old, new]);
+    }
+}
+
+#[test]
+fn requests_and_test_deliveries_only_test() {
+    for forge in ["github", "gitea"] {
+        let mut run = cluster(forge);
+        run.open_request("release/1");
+        run.test_delivery("main");
+        run.test_delivery("v1");
+        run.ends_with(&[]);
+        assert_eq!(run.status(ROOT, "test"), Status::Passed);
+    }
+}
+
+#[test]
+fn doubt_holds_a_deployment_until_an_answer_or_a_release() {
+    for (is_forced, is_released) in [(true, false), (false, false), (true, true)] {
+        let mut run = cluster("gitea");
+        let old = run.push_with(PLAIN, "test", Fate::Slow);
+        run.outage(Request::Compare, 5 * MINUTE_MS);
+        let new = run.push("main", if is_forced { ROOT } else { old }, PLAIN);
+        run.pass(2 * MINUTE_MS);
+        run.shows(old, "deploy", "job release");
+        assert!(run.deployed().is_empty());
+        if is_released {
+            run.release(run.id(old, "deploy"));
+        }
+        run.ends_with(&[old, new][usize::from(is_forced && !is_released)..]);
+    }
+}
+
+#[test]
+fn a_webhook_that_says_forced_needs_no_comparison() {
+    let mut run = cluster("github");
+    run.push_with(PLAIN, "test", Fate::Slow);
+    run.outage(Request::Compare, 1_000 * MINUTE_MS);
+    let new = run.push("main", ROOT, PLAIN);
+    run.ends_with(&[new]);
+}
+
+#[test]
+fn another_refs_success_leaves_a_failure() {
+    let mut run = cluster("github");
+    let commit = run.push_with(PLAIN, "deploy", Fate::Fails);
+    run.pass(MINUTE_MS);
+    run.set("release/1", commit);
+    run.ends_with(&[commit, commit]);
+    assert_eq!(run.status(commit, "deploy"), Status::Failed);
+}
+
+#[test]
+fn a_rerun_repairs_the_nodes_check_but_no_shard() {
+    for (file, name, status) in [
+        (PLAIN, "test", Status::Passed),
+        (SHARDED, "hunt (1/2)", Status::Failed),
+    ] {
+        let mut run = cluster("github");
+        let commit = run.push_with(file, name, Fate::Fails);
+        run.ends_with(&[]);
+        run.retry(run.id(commit, name));
+        run.ends_with((status == Status::Passed).then_some(commit).as_slice());
+        assert_eq!(run.status(commit, name), status);
+    }
+}
+
+#[test]
+fn a_deployment_outlasts_an_outage_and_a_loss_before_its_start() {
+    for fate in [Fate::Unstarted, Fate::Returns] {
+        let mut run = cluster("github");
+        let old = run.push_with(PLAIN, "deploy", fate);
+        let new = run.push("main", old, RENAMED);
+        run.ends_with(&[old, new]);
+        assert_eq!(run.status(old, "deploy"), Status::Passed);
+    }
+}
+
+#[test]
+fn an_unknown_outcome_holds_its_target_until_its_limit_or_a_release() {
+    for is_released in [false, true] {
+        let mut run = cluster("github");
+        let old = run.push_with(PLAIN, "deploy", Fate::Vanishes);
+        let new = run.push("main", old, RENAMED);
+        run.pass(TIME_LIMIT_MS / 2);
+        if is_released {
+            run.release(run.id(old, "deploy"));
+        }
+        run.pass(MOMENT_MS);
+        assert_eq!(run.deployed().contains(&new), is_released);
+        run.ends_with(&[old, new]);
+        run.shows(old, "deploy", "Outcome unknown");
+    }
+}
+
+#[test]
+fn untrusted_refs_are_tested_apart_and_without_secrets() {
+    let mut run = cluster("github");
+    let commits = ["release/dev/try", "pull/1"].map(|it| run.push(it, ROOT, PLAIN));
+    run.ends_with(&[]);
+    assert!(
+        commits
+            .iter()
+            .all(|it| run.status(*it, "test") == Status::Passed)
+    );
+    run.shows(commits[0], "deploy", "release/**");
+}
+
+#[test]
+fn a_deletion_withdraws_a_deployment_although_the_list_lags() {
+    let mut run = cluster("gitea");
+    run.push_with(PLAIN, "test", Fate::Slow);
+    run.set("main", NONE);
+    run.lag(MOMENT_MS);
+    run.ends_with(&[]);
+}
+
+#[test]
+fn a_lagging_list_lets_no_poll_or_rerun_deploy_the_previous_commit() {
+    for (file, count) in [(&[][..], 1), (PLAIN, 2)] {
+        let mut run = cluster("github");
+        let old = run.push("main", ROOT, PLAIN);
+        run.pass(MINUTE_MS);
+        let new = run.push("main", ROOT, file);
+        run.lag(14_000);
+        run.pass(MOMENT_MS);
+        run.poll();
+        run.pass(4 * MOMENT_MS);
+        run.rerun(run.id(old, "deploy"), false);
+        run.ends_with(&[old, new][..count]);
+    }
+}
+
+#[test]
+fn a_late_webhook_during_an_outage_repeats_no_deployment() {
+    let mut run = cluster("github");
+    let late = run.push("main", ROOT, &[]);
+    run.state.get().faults.crash = 1_000;
+    let head = run.push("main", late, PLAIN);
+    run.pass(MOMENT_MS);
+    run.state.get().faults.crash = 0;
+    run.ends_with(&[head]);
+    run.outage(Request::List, MINUTE_MS);
+    run.send(event("main", late), None);
+    run.ends_with(&[head]);
+}
+
+#[test]
+fn a_smoke_test_is_not_repeated_once_its_deployment_has_another_target() {
+    let mut run = cluster("github");
+    let old = run.push_with(CHAIN, "smoke", Fate::Fails);
+    let new = run.push("main", old, NAMED_CHAIN);
+    run.pass(MINUTE_MS);
+    run.retry(run.id(old, "smoke"));
+    run.ends_with(&[old, new, new]);
+}
