@@ -282,6 +282,8 @@ pub(crate) enum Subject {
     Hunt,
     /// A job in a machine beside a process job: first output and a compile; and a push to its status in Gitea, which micromamba installs
     Jobs,
+    /// A push on an empty node, and after 5,000 pushes behind 100,000 jobs
+    Pushes,
     /// The queue of three nodes, under load and with many jobs waiting, beside PostgreSQL, which is installed for this;
     /// and what a claim costs the database alone
     Queue,

@@ -150,6 +150,11 @@ impl Program {
                 target: "jobs",
                 profile: "dev",
             }],
+            Subject::Pushes => &[Program {
+                package: "mvm-ci",
+                target: "pushes",
+                profile: "dev",
+            }],
             Subject::Queue => &[
                 Program {
                     package: "mvm-ci",
@@ -222,7 +227,7 @@ pub(crate) async fn bench(runner: &mut Runner, options: BenchOptions) -> anyhow:
             setup::ready(runner, &[Purpose::FabricBench]).await?;
         }
         // These need nothing of the host.
-        Subject::Check | Subject::Workers => {}
+        Subject::Check | Subject::Pushes | Subject::Workers => {}
         // These need no machines, so no kernel.
         Subject::Flow => {
             setup::install(runner, &[Purpose::FlowBench], &[]).await?;

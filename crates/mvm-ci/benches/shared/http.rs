@@ -61,7 +61,7 @@ impl Http {
         }
     }
 
-    fn request(method: Method, path: &str) -> Builder {
+    pub(crate) fn request(method: Method, path: &str) -> Builder {
         Request::builder()
             .method(method)
             .uri(path)
@@ -73,7 +73,7 @@ impl Http {
         self.send(Self::request(method, path), body).await
     }
 
-    async fn send(&mut self, request: Builder, body: Bytes) -> (StatusCode, Bytes) {
+    pub(crate) async fn send(&mut self, request: Builder, body: Bytes) -> (StatusCode, Bytes) {
         let request = request.body(Full::new(body)).unwrap();
         let response = self.connection.send(request, usize::MAX).await.unwrap();
         (response.status(), response.into_body())
