@@ -6,7 +6,7 @@ use mvm_queue_core::{Job, JobId, JobState, Lookup, UnixMillis};
 
 use crate::{
     Kind, Push, TASK_KIND, Task, World,
-    cancel::cancel_replaced,
+    cancel::{SUPERSEDED, cancel_replaced},
     force_push::{Comparison, unless_lagging},
     heads::{self, Head},
     history::{History, just_left},
@@ -84,7 +84,7 @@ pub(crate) async fn dispatch(
         && head != push.before
         && !is_head(NO_COMMIT)
         && push.before.as_ref() != Some(&push.revision)
-        && follows(world, id, push, started).await?;
+        && follows(world, repository, id, push, recorded.as_ref()).await?;
     let mut plan = match is_current || is_next {
         true => plan(world, repository, id, push).await?,
         false => Plan::default(),
@@ -281,18 +281,27 @@ pub(crate) async fn abandon(
 /// Returns whether a push directly follows the branch's last one that got jobs.
 async fn follows(
     world: &dyn World,
+    repository: &Repository,
     task: &JobId,
     push: &Push,
-    started: Option<&Head>,
+    recorded: Option<&Head>,
 ) -> Result<bool, String> {
-    let last = match started {
+    let last = match recorded.filter(|it| it.task.is_some()) {
         Some(head) if head.task.as_ref() == Some(task) => return Ok(true),
         Some(head) => Some(head.commit.clone()),
         None => last_job(world, push)
             .await?
             .map(|job| revision_of(&job).to_owned()),
     };
-    Ok(last.is_none() || last == push.before)
+    Ok(match last {
+        // After a reset, so does a late copy of the push that was undone.
+        Some(_) => last == push.before && !has_jobs_since(world, push, task).await?,
+        // Unless the branch is new, nothing tells this event from a test delivery.
+        None if recorded.is_none() && heads::are_complete(world, repository).await? => {
+            push.before.as_deref() == Some(NO_COMMIT)
+        }
+        None => true,
+    })
 }
 
 /// Returns the jobs that another task has started for the commit, and notes their pull request.
@@ -392,7 +401,10 @@ async fn is_tested(world: &dyn World, push: &Push) -> Result<bool, String> {
 async fn last_job(world: &dyn World, push: &Push) -> Result<Option<Job>, String> {
     let mut jobs = world.search(Lookup::Group(ref_key(push)));
     while let Some(job) = jobs.next().await? {
-        if job.spec.kind != TASK_KIND && !is_rerun(&job) {
+        // An abandoned push adds such jobs after those of newer ones.
+        let is_placeholder = job.finished_at_ms == Some(job.created_at_ms)
+            && job.error.as_deref() == Some(SUPERSEDED);
+        if job.spec.kind != TASK_KIND && !is_rerun(&job) && !is_placeholder {
             return Ok(Some(job));
         }
     }

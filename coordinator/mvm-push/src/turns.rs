@@ -159,7 +159,10 @@ impl<'a> Turns<'a> {
                     continue;
                 }
                 let is_ours = push.revision == self.push.revision;
-                if is_ours && name == deployment.name {
+                // Another push's deployment of this commit may still wait, or be cancelled.
+                let is_certain = turn.push_id == *self.push_id
+                    || (is_ours && self.world.was_started(&turn.job).await?);
+                if is_certain && name == deployment.name {
                     break;
                 }
                 // To undo a forced rollback is no step back.

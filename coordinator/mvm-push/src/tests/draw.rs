@@ -7,7 +7,7 @@ use mvm_queue_core::{Job, JobId, JobState};
 use super::{
     files::{self, File},
     forge::{NONE, Request},
-    run::{ROOT, Run},
+    run::{BASE, Run},
     state::{Faults, LEASE_MS, State},
 };
 
@@ -61,11 +61,11 @@ pub(super) fn run(mut state: State) -> Run {
 
 fn act(run: &mut Run, rng: &mut Rng, reference: &'static str, file: File) {
     let (head, parent, any) = run.state.with(|State { forge, .. }| {
-        let head = forge.head(reference).max(ROOT);
+        let head = forge.head(reference).max(BASE);
         let any = rng
             .choice(&forge.moves)
-            .map_or(ROOT, |it| it.after.max(ROOT));
-        (head, forge.parent(head).max(ROOT), any)
+            .map_or(BASE, |it| it.after.max(BASE));
+        (head, forge.parent(head).max(BASE), any)
     });
     let held = job(run, rng, |it| it.paused.is_some());
     let failed = job(run, rng, |it| {

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The commit that the first refs have when the cluster is installed.
-pub(super) const ROOT: Commit = 1;
+pub(super) const BASE: Commit = 2;
 const SETTLES_WITHIN_MS: i64 = 3_600_000;
 
 pub(super) struct Run {
@@ -44,8 +44,9 @@ impl Run {
     /// Returns a cluster whose first poll was some minutes ago.
     pub(super) fn new(mut state: State, forge: &str, file: File) -> Self {
         let repositories = files::repository(forge);
-        state.forge.commit(NONE, file);
-        state.forge.initial = ["main", "release/1", "v1"].map(|it| (it, ROOT)).into();
+        let first = state.forge.commit(NONE, file);
+        state.forge.commit(first, file);
+        state.forge.initial = ["main", "release/1", "v1"].map(|it| (it, BASE)).into();
         state.forge.keeps_refs_apart = repositories[0].forge == Forge::GitLab;
         let mut run = Self {
             state: Shared(Arc::new(Mutex::new(state))),

@@ -5,7 +5,7 @@ use mvm_queue_core::JobId;
 use super::{
     files::{CHAIN, File, NAMED, NAMED_CHAIN, PLAIN, RENAMED, SHARDED, TIME_LIMIT_MS},
     forge::{Commit, NONE, Request, event},
-    run::{ROOT, Run},
+    run::{BASE, Run},
     state::{Fate, State},
 };
 use crate::Status;
@@ -106,7 +106,7 @@ fn deployments_that_were_stored_without_turns_keep_their_place() {
     ] {
         let mut run = cluster("github");
         run.state.get().omits_turns = true;
-        let old = run.push(first, ROOT, PLAIN);
+        let old = run.push(first, BASE, PLAIN);
         run.state
             .get()
             .fates
@@ -128,7 +128,7 @@ fn requests_and_test_deliveries_only_test() {
         run.test_delivery("main");
         run.test_delivery("v1");
         run.ends_with(&[]);
-        assert_eq!(run.status(ROOT, "test"), Status::Passed);
+        assert_eq!(run.status(BASE, "test"), Status::Passed);
     }
 }
 
@@ -138,7 +138,7 @@ fn doubt_holds_a_deployment_until_an_answer_or_a_release() {
         let mut run = cluster("gitea");
         let old = run.push_with(PLAIN, "test", Fate::Slow);
         run.outage(Request::Compare, 5 * MINUTE_MS);
-        let new = run.push("main", if is_forced { ROOT } else { old }, PLAIN);
+        let new = run.push("main", if is_forced { BASE } else { old }, PLAIN);
         run.pass(2 * MINUTE_MS);
         run.shows(old, "deploy", "job release");
         assert!(run.deployed().is_empty());
@@ -154,7 +154,7 @@ fn a_webhook_that_says_forced_needs_no_comparison() {
     let mut run = cluster("github");
     run.push_with(PLAIN, "test", Fate::Slow);
     run.outage(Request::Compare, 1_000 * MINUTE_MS);
-    let new = run.push("main", ROOT, PLAIN);
+    let new = run.push("main", BASE, PLAIN);
     run.ends_with(&[new]);
 }
 
@@ -214,7 +214,7 @@ fn an_unknown_outcome_holds_its_target_until_its_limit_or_a_release() {
 #[test]
 fn untrusted_refs_are_tested_apart_and_without_secrets() {
     let mut run = cluster("github");
-    let commits = ["release/dev/try", "pull/1"].map(|it| run.push(it, ROOT, PLAIN));
+    let commits = ["release/dev/try", "pull/1"].map(|it| run.push(it, BASE, PLAIN));
     run.ends_with(&[]);
     assert!(
         commits
@@ -237,9 +237,9 @@ fn a_deletion_withdraws_a_deployment_although_the_list_lags() {
 fn a_lagging_list_lets_no_poll_or_rerun_deploy_the_previous_commit() {
     for (file, count) in [(&[][..], 1), (PLAIN, 2)] {
         let mut run = cluster("github");
-        let old = run.push("main", ROOT, PLAIN);
+        let old = run.push("main", BASE, PLAIN);
         run.pass(MINUTE_MS);
-        let new = run.push("main", ROOT, file);
+        let new = run.push("main", BASE, file);
         run.lag(14_000);
         run.pass(MOMENT_MS);
         run.poll();
@@ -252,7 +252,7 @@ fn a_lagging_list_lets_no_poll_or_rerun_deploy_the_previous_commit() {
 #[test]
 fn a_late_webhook_during_an_outage_repeats_no_deployment() {
     let mut run = cluster("github");
-    let late = run.push("main", ROOT, &[]);
+    let late = run.push("main", BASE, &[]);
     run.state.get().faults.crash = 1_000;
     let head = run.push("main", late, PLAIN);
     run.pass(MOMENT_MS);
