@@ -117,8 +117,8 @@ pub(crate) async fn dispatch(
         && is_head(&push.revision)
         && history.has_left(&push.revision)
         && started.is_none_or(|it| !is_head(&it.commit) || it.task.as_ref() == Some(id))
-        && let Some((left, event)) = just_left(world, push, listed).await?
-        && (is_reconcile || left > *id || push.before.as_deref() != last.or(Some(&event.revision)))
+        && let Some((left, _)) = just_left(world, push, listed).await?
+        && (is_reconcile || left > *id || push.before.as_deref() != last)
     {
         return Err(UNCONFIRMED.into());
     }
@@ -286,10 +286,14 @@ async fn follows(
     push: &Push,
     recorded: Option<&Head>,
 ) -> Result<bool, String> {
+    // An abandoned push adds such jobs after those of newer ones.
+    let is_placeholder = |job: &Job| {
+        job.finished_at_ms == Some(job.created_at_ms) && job.error.as_deref() == Some(SUPERSEDED)
+    };
     let last = match recorded.filter(|it| it.task.is_some()) {
         Some(head) if head.task.as_ref() == Some(task) => return Ok(true),
         Some(head) => Some(head.commit.clone()),
-        None => last_job(world, push)
+        None => last_job(world, push, is_placeholder)
             .await?
             .map(|job| revision_of(&job).to_owned()),
     };
@@ -390,7 +394,7 @@ async fn assign(
 
 /// Returns whether the branch's latest job is for this commit, and was not cancelled.
 async fn is_tested(world: &dyn World, push: &Push) -> Result<bool, String> {
-    Ok(last_job(world, push).await?.is_some_and(|job| {
+    Ok(last_job(world, push, |_| false).await?.is_some_and(|job| {
         revision_of(&job) == push.revision
             && job.state != JobState::Cancelled
             && !job.cancel_requested
@@ -398,13 +402,14 @@ async fn is_tested(world: &dyn World, push: &Push) -> Result<bool, String> {
 }
 
 /// Returns the last job that a push to the ref has started.
-async fn last_job(world: &dyn World, push: &Push) -> Result<Option<Job>, String> {
+async fn last_job(
+    world: &dyn World,
+    push: &Push,
+    skips: fn(&Job) -> bool,
+) -> Result<Option<Job>, String> {
     let mut jobs = world.search(Lookup::Group(ref_key(push)));
     while let Some(job) = jobs.next().await? {
-        // An abandoned push adds such jobs after those of newer ones.
-        let is_placeholder = job.finished_at_ms == Some(job.created_at_ms)
-            && job.error.as_deref() == Some(SUPERSEDED);
-        if job.spec.kind != TASK_KIND && !is_rerun(&job) && !is_placeholder {
+        if job.spec.kind != TASK_KIND && !is_rerun(&job) && !skips(&job) {
             return Ok(Some(job));
         }
     }

@@ -28,6 +28,8 @@ pub(crate) async fn dispatch(
         if attempt <= CONFIRMING_ATTEMPTS {
             return Err("the forge's list of tags does not show this change yet".into());
         }
+        // The tag has moved again, and that webhook may be lost.
+        cancel_replaced(world, push, |commit| commit != target.commit, |_| false).await?;
         return abandon(world, repository, id, attempt, push).await;
     }
     let push = &Push {
