@@ -6,20 +6,22 @@
 use std::{
     ffi::OsString,
     fs::{self, File, TryLockError},
-    os::unix::ffi::{OsStrExt as _, OsStringExt as _},
+    io,
+    os::unix::{
+        ffi::{OsStrExt as _, OsStringExt as _},
+        fs::MetadataExt as _,
+    },
     path::{Path, PathBuf},
-    sync::Arc,
+    time::UNIX_EPOCH,
 };
 
-use futures_util::future::join_all;
 use mvm_queue_core::sql;
-use mvm_store_core::{Addresses, Incarnation, Loss, Reach, Record, Salvaged, SetAside};
+use mvm_store_core::{Incarnation, Loss, Reach, Salvaged, SetAside};
 use rusqlite::{Connection, OpenFlags};
 
 use crate::{
     join::{Directory, LOCK_FILE, STORE},
     protocol::Phase,
-    store::Peers,
 };
 
 /// In the data directory: what could be read of a store that has lost something. The operator
@@ -34,9 +36,6 @@ pub struct Restore<'a> {
     /// Whether the nodes of the former cluster must stop serving when they meet the new one.
     pub replaces: bool,
 }
-
-/// The data directories and the record of a backup's cluster.
-type FormerMembers = (Vec<Incarnation>, Arc<Record>);
 
 /// An error from restoring a backup.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +88,10 @@ pub enum RestoreError {
 pub(crate) struct Source {
     path: PathBuf,
     is_temporary: bool,
-    former: FormerMembers,
+    /// The data directories of its cluster.
+    former: Vec<Incarnation>,
+    /// Whether it was moved out of the data directory that it is restored into.
+    is_original: bool,
     /// See [`Restore::replaces`].
     pub(crate) replaces: bool,
 }
@@ -112,6 +114,7 @@ impl Source {
             path: path.to_owned(),
             is_temporary: false,
             former: validate(path)?,
+            is_original: false,
             replaces: false,
         })
     }
@@ -139,7 +142,8 @@ impl Source {
             let source = Self {
                 path: data_dir.join(format!("salvaged-{number}.sqlite")),
                 is_temporary: true,
-                former: FormerMembers::default(),
+                former: Vec::new(),
+                is_original: is_original(from, data_dir).unwrap_or(false),
                 replaces: false,
             };
             match mvm_store_core::salvage(store, &source.path)
@@ -170,24 +174,10 @@ impl Source {
 
     /// Returns the data directories that the restored cluster replaces.
     ///
-    /// Restoring a node's own directory is the recovery from a lost majority, so it needs no
-    /// request. While that majority runs, it is a drill.
-    pub(crate) async fn replaced(&self, peers: &Peers) -> Option<&[Incarnation]> {
-        let (directories, record) = &self.former;
-        if self.replaces || !self.is_temporary {
-            return self.replaces.then_some(directories);
-        }
-        let (members, peers) = (record.members(&Addresses::new()), peers.without_addresses());
-        let addresses = members
-            .iter()
-            .map(|(id, it)| (*id, (it.address.host.clone(), it.address.raft_port)));
-        peers.set_addresses(addresses.collect());
-        let answers = join_all(members.keys().map(|it| peers.standing_of(*it))).await;
-        let running = answers
-            .iter()
-            .flatten()
-            .filter(|it| directories.contains(&it.incarnation()));
-        (2 * running.count() <= directories.len()).then_some(directories)
+    /// Restoring a node's own directory in its place is the recovery from a lost majority, so it
+    /// needs no request. A copy may be a drill.
+    pub(crate) fn replaced(&self) -> Option<&[Incarnation]> {
+        (self.replaces || self.is_original).then_some(&self.former)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -202,6 +192,20 @@ impl Drop for Source {
             let _ = fs::remove_file(&self.path);
         }
     }
+}
+
+/// Returns the contents of a lock file, which fit neither a copy of it nor another `data_dir`.
+pub(crate) fn lock_mark(lock: &File, data_dir: &Path) -> io::Result<String> {
+    let (file, place) = (lock.metadata()?, data_dir.canonicalize()?);
+    let created = file.created().unwrap_or(UNIX_EPOCH);
+    let created = created.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let (inode, nanos) = (file.ino(), created.as_nanos());
+    Ok(format!("{inode} {nanos} {}\n", place.display()))
+}
+
+fn is_original(from: &Path, data_dir: &Path) -> io::Result<bool> {
+    let lock = File::open(from.join(LOCK_FILE))?;
+    Ok(io::read_to_string(&lock)? == lock_mark(&lock, data_dir)?)
 }
 
 fn last_resort(had: Option<Reach>, loss: &Loss, file: &Path) -> String {
@@ -230,7 +234,7 @@ fn last_resort(had: Option<Reach>, loss: &Loss, file: &Path) -> String {
 }
 
 /// Checks a whole backup. Writes nothing.
-fn validate(backup: &Path) -> Result<FormerMembers, RestoreError> {
+fn validate(backup: &Path) -> Result<Vec<Incarnation>, RestoreError> {
     let bad = |detail: String| RestoreError::Backup {
         path: backup.to_owned(),
         detail,
@@ -300,6 +304,20 @@ pub(crate) fn check_target(directory: &Directory, path: &Path) -> Result<(), Res
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_moved_directory_in_its_former_place_is_the_original() {
+        let [data, moved, copy] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let [data, moved, copy] = [data.path(), moved.path(), copy.path()];
+        let lock = data.join(LOCK_FILE);
+        let mark = lock_mark(&File::create(&lock).unwrap(), data).unwrap();
+        fs::write(&lock, mark).unwrap();
+        fs::copy(&lock, copy.join(LOCK_FILE)).unwrap();
+        fs::rename(&lock, moved.join(LOCK_FILE)).unwrap();
+        assert!(is_original(moved, data).unwrap());
+        assert!(!is_original(copy, data).unwrap());
+        assert!(!is_original(moved, copy).unwrap());
+    }
 
     /// The service can write almost nowhere.
     #[test]

@@ -13,7 +13,7 @@ pub(crate) const FILE: &str = "succession.json";
 pub(crate) struct Succession {
     /// The successor's name.
     pub(crate) cluster: String,
-    /// Whether it also holds if the successor has the address of no former member.
+    /// Whether it also holds against a cluster that serves, and from an address of no member.
     pub(crate) holds_anywhere: bool,
     /// One for each replaced directory. The key is `secret_raft`, which no request reveals.
     proofs: Vec<String>,

@@ -13,7 +13,7 @@ use crate::{
     options::Options,
     record::{Addresses, Listing, Record, Stage, VERSION},
     state::first_path,
-    types::{Incarnation, LogId, Membership, StoredMembership, Vote, record_of, seats},
+    types::{Incarnation, LogId, Membership, StoredMembership, Vote, seats},
 };
 
 /// Makes the store of the node that founds it, with a backup as its database. The others have nothing, and get it from this
@@ -48,14 +48,14 @@ pub fn restore_alone(
     restore_with(options, backup, &own, record)
 }
 
-/// Returns the data directories and the record of the cluster that made a backup.
-pub fn members_of_backup(backup: &Connection) -> (Vec<Incarnation>, Arc<Record>) {
+/// Returns the data directories of the cluster that made a backup.
+pub fn members_of_backup(backup: &Connection) -> Vec<Incarnation> {
     // The first release has no position, and all its directories have the default number.
     let Ok(Position { membership, .. }) = Position::look(backup) else {
-        return (vec![Incarnation::default()], Arc::default());
+        return vec![Incarnation::default()];
     };
     let directories = membership.nodes().map(|(_, seat)| seat.incarnation);
-    (directories.collect(), record_of(membership.membership()))
+    directories.collect()
 }
 
 fn restore_with(

@@ -3,14 +3,14 @@
 use std::{
     fs::{DirBuilder, File, TryLockError},
     net::SocketAddr,
-    os::unix::fs::DirBuilderExt,
+    os::unix::fs::{DirBuilderExt, FileExt as _},
     path::Path,
 };
 
 use tokio::net::TcpListener;
 
 use super::ServeError;
-use crate::{config::Config, join::LOCK_FILE};
+use crate::{config::Config, join::LOCK_FILE, restore::lock_mark};
 
 /// Open ports that nobody serves yet.
 pub(super) struct Ports {
@@ -68,6 +68,8 @@ pub(super) fn prepare_data_directory(path: &Path) -> Result<File, ServeError> {
     builder.recursive(true).mode(0o700);
     builder.create(path).map_err(failed)?;
     let lock = File::create(path.join(LOCK_FILE)).map_err(failed)?;
+    // A node must start on a full disk. Without the mark, a restore only needs `--replace`.
+    let _ = lock_mark(&lock, path).and_then(|mark| lock.write_all_at(mark.as_bytes(), 0));
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(ServeError::DataDirectoryInUse {

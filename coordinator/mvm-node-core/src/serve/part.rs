@@ -417,10 +417,7 @@ async fn join_cluster(
     directory: &mut Directory,
     backup: Option<Source>,
 ) -> Result<(), ServeError> {
-    let replaced = match &backup {
-        Some(backup) => backup.replaced(&store.peers).await,
-        None => None,
-    };
+    let replaced = backup.as_ref().and_then(Source::replaced);
     let admitted = join::admission(config, store, directory.had_data(), replaced.is_some()).await;
     let mut standing = admitted.map_err(|peer| other_cluster(config, peer))?;
     if backup.is_some() {

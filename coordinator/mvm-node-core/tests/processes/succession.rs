@@ -79,6 +79,27 @@ fn a_drill_is_reported_and_only_a_replacement_stops_the_former_cluster() {
     cluster.wait_ready(1);
 }
 
+#[test]
+fn without_the_flag_a_cluster_that_has_gone_on_serving_is_not_stopped() {
+    let mut cluster = Cluster::formed(3);
+    cluster.stop(3);
+    let (old, members) = (cluster.directory().join("old"), cluster.members());
+    fs::rename(cluster.data_dir(3), &old).unwrap();
+    let alone = ("MVM_CI_MEMBERS", members.rsplit(',').next().unwrap());
+    // A node does not found a cluster while another one contacts it.
+    (1..=2).for_each(|node| cluster.kill(node));
+    cluster.start_with(3, &[(RESTORE, old.to_str().unwrap()), alone]);
+    cluster.wait_ready(3);
+    cluster.pause(3);
+    (1..=2).for_each(|node| cluster.start(node));
+    (1..=2).for_each(|node| cluster.wait_ready(node));
+    cluster.resume(3);
+    shows(&cluster, 3, "/metrics", "other_cluster_nodes 2");
+    cluster.kill(1);
+    cluster.start(1);
+    cluster.wait_ready(1);
+}
+
 fn shows(cluster: &Cluster, node: usize, path: &str, words: &str) {
     wait(words, || {
         let answer = get(cluster.address(node), path).map_err(|error| error.to_string())?;

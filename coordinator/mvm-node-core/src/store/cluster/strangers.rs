@@ -6,7 +6,7 @@ use super::ClusterStore;
 use crate::{
     protocol::{Introduction, Phase},
     store::Store as _,
-    succession::FILE,
+    succession::{FILE, Succession},
 };
 
 /// Outlasts several rounds of questions.
@@ -42,14 +42,24 @@ impl ClusterStore {
             let mut reported = self.settings.reported.lock();
             reported.insert(theirs.node, condition.retention.zip(condition.lease));
         }
+        let secret = &self.config.get().secret_raft;
+        // The former cluster was not lost, so it must not stop at its next restart either.
+        if let Some(claim) = self.succession.get().filter(|it| !it.holds_anywhere)
+            && own.cluster.as_ref() == Some(&claim.cluster)
+            && condition.leader.is_some()
+            && other.directories().any(|it| claim.replaces(it, secret))
+        {
+            tracing::warn!("the former cluster still serves, so this one does not replace it");
+            let void = Succession::new(claim.cluster, false, &[], secret);
+            self.succession.set(Some(void));
+        }
         if let Some(offered) = condition.succession
             && take_part
             && theirs.cluster.as_ref() == Some(&offered.cluster)
             && self.replacement_notice().is_none()
         {
-            let secret = &self.config.get().secret_raft;
             let applies = if is_stranger {
-                (contact == Contact::Answer || offered.holds_anywhere)
+                (offered.holds_anywhere || contact == Contact::Answer && self.misses_leader())
                     && self
                         .introduction()
                         .directories()
