@@ -45,6 +45,10 @@ impl Room {
         }
     }
 
+    pub(super) fn is_ample(&self) -> bool {
+        self.free.load(Ordering::Relaxed) >= mvm_store_core::SHORT_BYTES
+    }
+
     /// Whether a change may be made. If not, how much is left.
     pub(super) fn has_for(&self, change: &Change) -> Result<(), u64> {
         let free = self.free.load(Ordering::Relaxed);

@@ -183,7 +183,7 @@ impl ClusterStore {
                 self.refresh_strangers();
                 let others = self.members.others.get();
                 self.settings
-                    .combine(self.config.get().retention(), &others);
+                    .combine(self.config.get().retention(), &others, self.room.is_ample());
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };

@@ -20,9 +20,11 @@ pub(super) struct SharedSettings {
 }
 
 impl SharedSettings {
-    /// Sets the limits in effect. A member whose limits are unknown may want to keep everything.
-    pub(super) fn combine(&self, own: RetentionLimits, others: &[u64]) {
-        let all = others.iter().map(|it| self.of(*it).unwrap_or_default());
+    /// Sets the limits in effect. A member whose limits are unknown may want to keep everything,
+    /// which holds while the disk `has_room`.
+    pub(super) fn combine(&self, own: RetentionLimits, others: &[u64], has_room: bool) {
+        let unknown = has_room.then(RetentionLimits::default);
+        let all = others.iter().filter_map(|it| self.of(*it).or(unknown));
         self.retention
             .set(all.fold(own, RetentionLimits::most_generous));
     }
@@ -60,8 +62,8 @@ impl ClusterStore {
         let unknown = others.find(|it| self.settings.of(*it).is_none());
         let problem = unknown.filter(|_| leader == Some(self.node)).map(|node| {
             format!(
-                "no finished job is pruned, because the settings of node {node} are unknown; \
-                 start, upgrade or remove it"
+                "no finished job is pruned until the disk is nearly full, because the settings of \
+                 node {node} are unknown; start, upgrade or remove it"
             )
         });
         if let (Some(problem), None) = (&problem, self.settings.problem.get()) {
@@ -136,8 +138,10 @@ mod tests {
             (vec![2, 3], RetentionLimits::default()),
             (vec![2, 4], RetentionLimits::default()),
         ] {
-            shared.combine(own, &others);
+            shared.combine(own, &others, true);
             assert_eq!(shared.retention.get(), expected, "{others:?}");
         }
+        shared.combine(own, &[2, 3, 4], false);
+        assert_eq!(shared.retention.get(), limits(9, None, 5));
     }
 }
