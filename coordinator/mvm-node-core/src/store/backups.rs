@@ -116,6 +116,16 @@ pub(super) async fn make(replica: &Replica, folder: &Path) -> BackupMade {
     let node = replica.node();
     let failed = |detail: String| BackupMade::Failed { node, detail };
     let mut turn = timeout(TURN_MAX, LAST_ATTEMPT.lock()).await;
+    // A backup outlasts a caller that gives up, and each counts on all free space.
+    if let Ok(last) = &turn {
+        let name = format!("{PREFIX}{node}_{last}{SUFFIX}");
+        if tokio::fs::metadata(folder.join(format!("{name}~")))
+            .await
+            .is_ok()
+        {
+            let _ = timeout(TURN_MAX, written(folder, &name)).await;
+        }
+    }
     let newest = match list(folder).await {
         Ok(made) => made.first().map_or(0, |made| made.created_at_ms.0 / 1_000),
         Err(error) => return failed(error.to_string()),

@@ -4,6 +4,7 @@
 //! [`super::backups`].
 
 use std::{
+    collections::BTreeSet,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::Arc,
@@ -66,7 +67,7 @@ pub(crate) async fn keep(data_dir: PathBuf, store: PathBuf, metrics: Arc<Metrics
         let (data_dir, store) = (data_dir.clone(), store.clone());
         let measuring = tokio::task::spawn_blocking(move || Usage::measure(&data_dir, &store));
         let Ok(usage) = measuring.await else { return };
-        let made = backups::list(&folder).await.unwrap_or_default();
+        let made = by_worth(backups::list(&folder).await.unwrap_or_default());
         usage.publish(&made, &metrics);
         let (free_bytes, needed_bytes) = (usage.free_bytes, usage.needed_bytes());
         let is_short = shortage.is_due(usage, Instant::now());
@@ -90,6 +91,14 @@ pub(crate) async fn keep(data_dir: PathBuf, store: PathBuf, metrics: Arc<Metrics
         }
         tokio::time::sleep(LOOK).await;
     }
+}
+
+/// Moves all but the newest backup of each hour to the end, so a burst displaces no earlier day.
+fn by_worth(made: Vec<Backup>) -> Vec<Backup> {
+    let mut hours = BTreeSet::new();
+    let is_newest = |it: &Backup| hours.insert(it.created_at_ms.0 / 3_600_000);
+    let (newest, rest): (Vec<_>, _) = made.into_iter().partition(is_newest);
+    [newest, rest].concat()
 }
 
 impl Usage {
@@ -169,6 +178,17 @@ mod tests {
                 shortage.note_removal(now);
             }
         }
+    }
+
+    #[test]
+    fn a_burst_gives_way_before_earlier_days() {
+        let backup = |second: i64| Backup {
+            name: String::new(),
+            created_at_ms: UnixMillis(second * 1_000),
+            bytes: 1,
+        };
+        let made = [86_402, 86_401, 86_400, 0].map(backup).into();
+        assert_eq!(by_worth(made), [86_402, 0, 86_401, 86_400].map(backup));
     }
 
     #[test]
