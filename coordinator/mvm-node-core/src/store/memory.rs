@@ -250,10 +250,8 @@ impl Store for MemoryStore {
             created_at_ms: UnixMillis(1_764_028_800_000),
             bytes: BACKUP.len() as u64,
         };
-        let backups = &mut self.contents.lock().backups;
-        let is_new = backups.is_empty();
-        *backups = vec![made.clone()];
-        BackupMade::Done { made, is_new }
+        self.contents.lock().backups = vec![made.clone()];
+        BackupMade::Done { made, is_new: true }
     }
 
     async fn back_up_forwarded(&self) -> BackupMade {
