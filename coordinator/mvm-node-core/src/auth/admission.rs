@@ -32,7 +32,10 @@ pub(crate) struct Admission {
 
 /// The end of an [`Admission`].
 #[derive(Debug, thiserror::Error)]
-#[error("the token was revoked, was restricted or expired during the request")]
+#[error(
+    "the token was revoked, was restricted or expired during the request; \
+     a change that it asked for may still be applied"
+)]
 pub(crate) struct Withdrawn;
 
 impl Admission {
