@@ -21,6 +21,8 @@ use crate::{
 const BODY_BYTES_MAX: usize = 4 * JOBS_FILE_BYTES_MAX;
 /// A comparison may include the changes of the removed commits.
 const COMPARISON_BYTES_MAX: usize = 8 << 20;
+/// The refusals of GitHub and GitLab for histories that share no commit.
+const UNRELATED: [&str; 2] = ["No common ancestor", "Merge Base Not Found"];
 /// A message is not worth a longer delay of the jobs.
 const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(3);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
@@ -68,13 +70,31 @@ pub(super) async fn contains<S: Store>(
         Forge::Gitea => format!("compare/{head}...{commit}?files=false&verification=false"),
         Forge::GitLab => format!("repository/merge_base?refs[]={head}&refs[]={commit}"),
     };
-    let url = format!("{}/{route}", repository.project_url());
-    let mut response =
-        http::send(jobs, repository, Traffic::Read, |client| client.get(url)).await?;
-    let body = http::read_until(&mut response, |body| body.len() >= COMPARISON_BYTES_MAX).await?;
-    let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-    interpret(repository.forge, &answer, commit)
-        .ok_or_else(|| RequestError::Failed("the forge answered without a comparison".into()))
+    let ask = |route: String| async move {
+        let url = format!("{}/{route}", repository.project_url());
+        let mut response =
+            http::send(jobs, repository, Traffic::Read, |client| client.get(url)).await?;
+        let body = http::read_until(&mut response, |it| it.len() >= COMPARISON_BYTES_MAX).await?;
+        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+        interpret(repository.forge, &answer, commit)
+            .ok_or_else(|| RequestError::Failed("the forge answered without a comparison".into()))
+    };
+    // Gitea's comparison is also empty for unrelated histories, and takes no commits in 1.22.
+    if repository.forge == Forge::Gitea {
+        let brief = "limit=1&stat=false&files=false&verification=false";
+        match ask(format!("commits?sha={commit}&not={head}&{brief}")).await {
+            Err(RequestError::Refused { status, .. }) if status == 404 => {}
+            answer => return answer,
+        }
+    }
+    match ask(route).await {
+        Err(RequestError::Refused { message, .. })
+            if UNRELATED.iter().any(|it| message.contains(it)) =>
+        {
+            Ok(false)
+        }
+        answer => answer,
+    }
 }
 
 fn interpret(forge: Forge, answer: &Value, commit: &str) -> Option<bool> {
@@ -83,7 +103,7 @@ fn interpret(forge: Forge, answer: &Value, commit: &str) -> Option<bool> {
         Forge::GitLab => &answer["id"],
         // It has no merge base, but lists the commits that the head lacks.
         Forge::Gitea => {
-            let missing = answer["commits"].as_array()?;
+            let missing = answer.get("commits").unwrap_or(answer).as_array()?;
             return Some(missing.iter().all(|it| it["sha"] != commit));
         }
     };
@@ -176,6 +196,20 @@ fn decode(body: &[u8], commit: &str) -> Result<Option<Vec<u8>>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn gitea_lists_the_commits_that_a_head_lacks() {
+        for (body, expected) in [
+            ("[]", Some(true)),
+            (r#"[{"sha": "c"}]"#, Some(false)),
+            ("{}", None),
+        ] {
+            assert_eq!(
+                interpret(Forge::Gitea, &body.parse().unwrap(), "c"),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn only_the_file_of_the_commit_counts_as_content() {
