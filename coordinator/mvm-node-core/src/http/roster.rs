@@ -21,6 +21,8 @@ pub(super) struct Presence {
     pub(super) busy: u32,
     pub(super) labels: BTreeSet<String>,
     pub(super) kinds: BTreeSet<String>,
+    /// False if its token confines it to labels that it does not offer.
+    pub(super) may_claim: bool,
 }
 
 /// The workers by name, each with the time of its last contact.
@@ -66,6 +68,7 @@ mod tests {
                 busy: 0,
                 labels: [].into(),
                 kinds: [].into(),
+                may_claim: true,
             };
             roster.note(presence, at(second));
         }

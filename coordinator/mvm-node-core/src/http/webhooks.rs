@@ -166,6 +166,7 @@ impl<S: Store> App<S> {
         let own = (self.host.control.slots() > 0).then_some((offer.labels, offer.kinds));
         let workers = self.roster.list(std::time::Instant::now()).into_iter();
         let hosts = workers
+            .filter(|(worker, _)| worker.may_claim)
             .map(|(worker, _)| (worker.labels, worker.kinds))
             .chain(own);
         hosts

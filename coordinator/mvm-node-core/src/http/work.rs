@@ -20,8 +20,8 @@ use mvm_api_core::{
     generic::{Claimed, Claims},
 };
 use mvm_queue_core::{
-    Answer, CHUNK_BYTES_MAX, Change, Effect, KeeperFact, OutputChunk, Query, RawClaim, RawJson,
-    RequestId, validate_offer,
+    Answer, CHUNK_BYTES_MAX, Change, Effect, JobId, KeeperFact, OutputChunk, Query, RawClaim,
+    RawJson, Report, RequestId, validate_offer,
 };
 use tokio::time::{sleep, timeout_at};
 
@@ -37,8 +37,10 @@ use super::{
     view,
 };
 use crate::{
+    TASK_KIND,
     auth::Identity,
     consensus::{Barrier, Reading, Unavailable},
+    repository::admits,
     store::{Deadline, Store},
     worker::{POLL_INTERVAL, log_change, until_ready},
 };
@@ -74,18 +76,19 @@ pub(super) async fn contact<S: Store>(
         wait,
     } = body::json(&headers, body).await?;
     check_offer(&worker, slots, &labels, &kinds)?;
-    let confined_to = Vec::from_iter(labels::confine(&app, identity.as_deref(), &labels)?);
+    let confinement = labels::confine(&app, identity.as_deref(), &labels)?;
     if app.host.control.is_stopping() {
         return Err(Problem::unavailable(&Unavailable::ShuttingDown));
     }
     let query = Query::Ready {
         labels: labels.clone(),
         kinds: kinds.clone(),
-        confined_to,
+        confined_to: confinement.iter().cloned().collect(),
     };
     let wait_until = tokio::time::Instant::now() + CONTACT_TIMEOUT;
     app.roster.note(
         Presence {
+            may_claim: admits(&confinement, &labels),
             worker: worker.clone(),
             slots,
             busy,
@@ -277,6 +280,10 @@ fn check_offer(
             "the worker's name has control characters",
         ));
     }
+    if labels.contains(TASK_KIND) {
+        let detail = format!("the label {TASK_KIND} is reserved for the nodes' own tasks");
+        return Err(Problem::bad_request(detail));
+    }
     kinds.iter().try_for_each(|kind| check_kind(kind))?;
     validate_offer(worker, slots, labels, kinds).map_err(Problem::invalid)
 }
@@ -422,13 +429,40 @@ pub(super) async fn finish<S: Store>(
     body: Body,
 ) -> Answered {
     let Finish { token, report } = body::json(&headers, body).await?;
-    report.validate().map_err(Problem::invalid)?;
+    let report = checked(&app, &job, report).await?;
     let change = Change::Finish {
         job: job.clone(),
         token,
         report,
     };
     transition(&app, &headers, &job, change).await
+}
+
+/// An older worker would let the next attempt of a shard erase a violation.
+async fn checked<S: Store>(
+    app: &App<S>,
+    job: &JobId,
+    mut report: Report,
+) -> Result<Report, Problem> {
+    report.validate().map_err(Problem::invalid)?;
+    if let Report::Failed {
+        error,
+        permanent: permanent @ false,
+    } = &mut report
+        && mvm_job_core::may_be_violation(error)
+        && !app.host.repositories.get().is_empty()
+    {
+        let job = app
+            .jobs()
+            .world()
+            .get(job)
+            .await
+            .map_err(Problem::not_applied)?;
+        *permanent = job.is_some_and(|it| {
+            it.spec.kind == mvm_job_core::KIND && !it.spec.payload["shard"].is_null()
+        });
+    }
+    Ok(report)
 }
 
 /// `POST /api/v1/jobs/{id}/finish-and-claim`
@@ -444,7 +478,7 @@ pub(super) async fn finish_and_claim<S: Store>(
         report,
         offer,
     } = body::json(&headers, body).await?;
-    report.validate().map_err(Problem::invalid)?;
+    let report = checked(&app, &id, report).await?;
     let job = id.clone();
     let changes = vec![
         Change::Finish { job, token, report },
@@ -471,7 +505,7 @@ pub(super) async fn finish_and_claim<S: Store>(
 
 #[cfg(test)]
 mod tests {
-    use mvm_queue_core::{JobId, JobSpec};
+    use mvm_queue_core::JobSpec;
     use serde_json::json;
 
     use super::*;
@@ -484,7 +518,7 @@ mod tests {
     /// Starts a node, submits a job with these labels, and claims as an untrusted worker.
     async fn claim_at(store: &Arc<MemoryStore>, host: Host, labels: &[&str]) -> Vec<RawClaim> {
         let app = App::on_host(Arc::clone(store), 1, "secret", Guard::default(), host);
-        let mut spec = Box::new(JobSpec::new("work", json!({})));
+        let mut spec = Box::new(JobSpec::new(mvm_job_core::KIND, json!({"shard": {}})));
         spec.labels.extend(labels.iter().map(ToString::to_string));
         let submit = Change::Submit {
             job: JobId(new_id(&app)),
@@ -517,8 +551,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn an_untrusted_worker_claims_only_untrusted_jobs() {
+    fn host_of_pushes() -> Host {
         let settings = json!([{
             "forge": "gitea", "url": "https://host/team/app", "jobs_file": "jobs.toml",
             "webhook_secret_file": "/secret", "token_file": "/token",
@@ -526,11 +559,35 @@ mod tests {
         }]);
         let settings = serde_json::from_value(settings).unwrap();
         let all = Repository::all(settings, Some("https://ci"), &|_| Ok("hush".into()));
-        let (all, store) = (Arc::from(all.unwrap()), Arc::new(MemoryStore::new()));
+        let host = Host::default();
+        host.repositories.set(Arc::from(all.unwrap()));
+        host
+    }
+
+    #[tokio::test]
+    async fn an_untrusted_worker_claims_only_untrusted_jobs() {
+        let store = Arc::new(MemoryStore::new());
         for labels in [&[][..], &["untrusted"]] {
-            let host = Host::default();
-            host.repositories.set(Arc::clone(&all));
-            assert_eq!(claim_at(&store, host, labels).await.len(), labels.len());
+            assert_eq!(
+                claim_at(&store, host_of_pushes(), labels).await.len(),
+                labels.len()
+            );
+        }
+    }
+
+    #[test]
+    fn no_worker_claims_the_tasks_of_pushes() {
+        assert!(check_offer("w", 1, &[TASK_KIND.into()].into(), &[].into()).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_violation_ends_a_shard_whatever_its_worker_says() {
+        let store = Arc::new(MemoryStore::new());
+        let job = claim_at(&store, Host::default(), &[]).await.remove(0).job;
+        let app = App::on_host(store, 1, "secret", Guard::default(), host_of_pushes());
+        for (error, ends) in [("exit code 1", true), ("exit code 4", false)] {
+            let report = checked(&app, &job, Report::failed(error, false)).await;
+            assert_eq!(report.unwrap(), Report::failed(error, ends));
         }
     }
 }
