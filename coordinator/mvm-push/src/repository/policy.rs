@@ -191,11 +191,13 @@ impl Policy {
             .iter()
             .find(|(it, pool)| it.is_fork() && !pool.labels.is_empty());
         for (reference, pool) in &pools {
-            if !pool.secrets.is_empty() && of_forks.is_some_and(|(_, it)| it.labels == pool.labels)
+            if let Err(problem) = self.check_pool(pool, reference) {
+                found.insert(problem);
+            } else if !pool.secrets.is_empty()
+                && of_forks.is_some_and(|(_, it)| it.labels == pool.labels)
             {
                 found.insert(format!("{reference} has secrets, and the workers of forks; give it other required_labels"));
             }
-            found.extend(self.check_pool(pool, reference).err());
         }
         found
     }
@@ -236,9 +238,9 @@ impl Policy {
             false => Err(self.denial(reference, &what, key, allows)),
         };
         let required_labels = self.required_labels(reference)?.ok_or_else(|| {
-let problem = format!("the node's [[repository.allow]] sets required_labels, but not for {reference}; [] allows any worker");
-self.advised(reference, &problem, &|it| it.required_labels.is_some())
-})?;
+            let problem = format!("the node's [[repository.allow]] sets required_labels, but not for {reference}; [] allows any worker");
+            self.advised(reference, &problem, &|it| it.required_labels.is_some())
+        })?;
         if let Some(target) = &job.target {
             require(format!("the target {}", quoted(target)), "targets", &|it| {
                 it.targets.iter().any(|it| it.eq_ignore_ascii_case(target))

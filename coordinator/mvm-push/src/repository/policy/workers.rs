@@ -115,12 +115,24 @@ impl Policy {
     pub(super) fn check_pool(&self, pool: &Pool, reference: &Ref) -> Result<(), String> {
         let leaks =
             |it: &&Pool| it.labels.is_subset(&pool.labels) && !pool.secrets.is_subset(&it.secrets);
-        let Some(untrusted) = self.untrusted.iter().find(leaks) else {
-            return Ok(());
-        };
-        Err(format!(
-            "workers with {} get no secrets; set required_labels = [] for {reference} in the first [[repository.allow]], and omit such labels",
-            listed(&untrusted.labels)
-        ))
+        if let Some(untrusted) = self.untrusted.iter().find(leaks) {
+            return Err(format!(
+                "workers with {} get no secrets; set required_labels = [] for {reference} in the first [[repository.allow]], and omit such labels",
+                listed(&untrusted.labels)
+            ));
+        }
+        // Labels that were chosen for forks or for other refs may mark untrusted workers.
+        let mut tables = self.grants.iter().filter(|it| it.required_labels.is_some());
+        let table = tables.find(|it| it.selector().matches(reference) >= Match::Wide);
+        if table.is_none_or(|it| it.forks)
+            && !pool.secrets.is_empty()
+            && !pool.labels.is_empty()
+            && pool.labels == self.own_required_labels(reference)?
+        {
+            return Err(format!(
+                "set required_labels for {reference} in a first [[repository.allow]] without forks: its secrets would go to the workers of other refs"
+            ));
+        }
+        Ok(())
     }
 }

@@ -153,6 +153,23 @@ fn no_label_takes_a_secret_to_an_untrusted_worker() {
 }
 
 #[test]
+fn secrets_do_not_follow_labels_that_were_chosen_for_other_refs() {
+    for (tables, runs) in [
+        ("{ tags = ['*'], forks = true, OPEN }", false),
+        ("{ branches = ['*'], OPEN }", false),
+        (
+            "{ tags = ['v*'], OPEN }, { branches = ['*'], forks = true, OPEN }",
+            true,
+        ),
+    ] {
+        let tables = tables.replace("OPEN", "required_labels = ['open']");
+        let own = job("a", "tags = ['v*']\nsecrets.KEY = SECRET");
+        let node = Node::new(&format!("allow = [{tables}]\n{own}")).unwrap();
+        assert_eq!(node.spec("tag v1", "").is_ok(), runs, "{tables}");
+    }
+}
+
+#[test]
 fn the_manuals_permissions_confine_all_jobs_in_both_directions() {
     let node = Node::new(&[FILE, &example(PAGE, 1), &job("own", "")].concat()).unwrap();
     for (reference, count) in [("branch main", 3), ("branch a/b", 2), ("fork pull/1", 2)] {
