@@ -53,7 +53,7 @@ pub(super) struct LocalRaft {
     closing: AtomicBool,
     /// The last version of the schema that was seen. A schema never goes back.
     schema: AtomicI64,
-    /// Keeps statements for the old schema from following its upgrade in the log.
+    /// Each proposal holds it, so that the marking of deployments can wait for earlier ones.
     upgrading: RwLock<()>,
     backups: PathBuf,
     room: Arc<Room>,

@@ -15,6 +15,7 @@ use crate::store::{GIVE_UP_AFTER, peers::until};
 
 /// The interval between checks of the schema's version.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MARK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LocalRaft {
     /// Waits until this replica has at least this version, and upgrades it if this node leads.
@@ -44,6 +45,9 @@ impl LocalRaft {
             }
             // The schema of a node that serves is not too old.
             let _ = self.reach_schema(version).await;
+        }
+        while self.mark_deployments().await.is_none() {
+            tokio::time::sleep(MARK_RETRY_INTERVAL).await;
         }
     }
 
@@ -75,23 +79,25 @@ impl LocalRaft {
         Ok(version)
     }
 
-    async fn mark_deployments(&self) -> Option<sql::Statement> {
+    /// Waits until this node leads, and marks the deployments from before the gate opened. A new or
+    /// restored cluster has the current schema by then, so this is no part of the upgrade.
+    async fn mark_deployments(&self) -> Option<()> {
+        let is_this = |leader, _| leader == Some(self.replica.node());
+        self.replica.wait_for_leader(is_this).await;
+        drop(self.upgrading.write().await);
         self.barrier(Instant::now() + GIVE_UP_AFTER).await.ok()?;
         let names = self.replica.read(&sql::job_names()).await.ok()?;
-        Some(sql::mark_deployments(&names))
+        if !names.is_empty() {
+            let mark = vec![sql::mark_deployments(&names)];
+            let written = self.replica.write(mark, None);
+            until(Instant::now() + GIVE_UP_AFTER, written).await?.ok()?;
+        }
+        Some(())
     }
 
     /// Proposes the upgrade, and returns whether it was applied. A repetition changes nothing.
     async fn write_schema(&self, from: i64) -> bool {
-        let _no_commands = self.upgrading.write().await;
-        let mut statements = sql::upgrade(from);
-        if from == sql::RECORDS_VERSION {
-            let Some(mark) = self.mark_deployments().await else {
-                return false;
-            };
-            statements.push(mark);
-        }
-        let written = self.replica.write(statements, None);
+        let written = self.replica.write(sql::upgrade(from), None);
         if let Some(Err(error)) = until(Instant::now() + GIVE_UP_AFTER, written).await {
             tracing::warn!(%error, "could not create the tables; trying again");
         }
