@@ -178,8 +178,12 @@ impl<'a> JobAttempt<'a> {
         self.await_cluster().await?;
         self.renewer.abandon_request();
         let left_out = self.end_log();
-        self.upload_rest().await?;
-        let is_sent = self.send_files(left_out).await?;
+        let is_sent = match self.upload_rest().await {
+            Ok(()) => self.send_files(left_out).await?,
+            // A node's own error is a refusal too, and must not make the outcome unknown.
+            Err(LeaseLost) if self.is_deploying() => false,
+            Err(lost) => return Err(lost),
+        };
         self.renewer.abandon_request();
         self.end_output(!is_sent && (left_out || !self.upload.is_done()));
         self.finish(report).await

@@ -55,7 +55,7 @@ pub(super) async fn worker(arguments: WorkerArgs) -> CommandResult<ExitCode> {
         .context("could not write to the data directory")?;
     tokio::select! {
         tried = worker.trial() => tried.context("could not run jobs on this host")?,
-        () = signals.next() => return Ok(ExitCode::SUCCESS),
+            () = signals.next() => return Ok(ExitCode::SUCCESS),
     }
     let contact = Arc::new(ClusterContact::new(client, offer, worker.clone()));
     let queue = Arc::new(RemoteQueue::new(Arc::clone(&contact), data_dir));
@@ -68,16 +68,16 @@ pub(super) async fn worker(arguments: WorkerArgs) -> CommandResult<ExitCode> {
         signals.next().await;
         tracing::info!(jobs = worker.busy(), "worker stopping");
         tokio::select! {
-                    () = worker.stop(arguments.stop_grace) => return,
-                    () = signals.next() => {}
+            () = worker.stop(arguments.stop_grace) => return,
+            () = signals.next() => {}
         }
         worker.stop_now().await;
     };
     // Dropping the worker's run ends its jobs.
     tokio::select! {
-            () = refused => {}
-            () = worker.run(queue) => {}
-            () = stop => {}
+        () = refused => {}
+        () = worker.run(queue) => {}
+        () = stop => {}
     }
     outcome
 }
