@@ -122,7 +122,12 @@ impl Repository<'_> {
         let version = self.succeed(&[&lfs[..], &["version"]].concat()).await;
         version.map_err(|_| "git-lfs is not installed on the host")?;
         let fetch = [&lfs[..], &["fetch", "--exclude", excluded]].concat();
-        self.request_once(&fetch, "HEAD").await?;
+        // It also fails for a pointer that no attribute tracks, such as the input of a test.
+        if let Err(error) = self.request_once(&fetch, "HEAD").await
+            && !pointers.iter().all(|it| store.join(&it.1.object).exists())
+        {
+            return Err(error.into());
+        }
         usage.bytes = bytes;
         // The size of a program's arguments is limited.
         for batch in pointers.chunks(100) {
