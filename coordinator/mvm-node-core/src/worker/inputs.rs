@@ -209,14 +209,14 @@ impl Fetcher<'_> {
         let kept = job.result[KEPT_FIELD].as_u64();
         let incomplete = |why| {
             InputError::Permanent(format!(
-                "the artifacts of {label} are incomplete: {why}; see its log, and fix that job or \
-                 its `artifacts`"
+                "the artifacts of {label} are incomplete: {why}; see its log (if a path may \
+                 rightly be empty, let that job create a placeholder file there)"
             ))
         };
         let omission = job.result[OMISSION_FIELD].as_str();
         match omission.or((kept == Some(0)).then_some("no file matched")) {
             Some(why) if needs_all => return Err(incomplete(why)),
-            Some(why) if kept != Some(0) => (self.log)(incomplete(why).to_string()),
+            Some(why) if kept != Some(0) => (self.log)(format!("{label} lacks artifacts: {why}")),
             _ => {}
         }
         if kept == Some(0) {
