@@ -1,6 +1,5 @@
 //! Artifacts and long output are on the disk of one node. Other nodes pass requests on, so clients
-//! and workers need to reach only one node. Other nodes pass requests on, so clients and workers need
-//! to reach only one node.
+//! and workers need to reach only one node.
 
 mod cleanup;
 mod handover;
@@ -51,7 +50,7 @@ pub(crate) struct Artifacts {
     data_dir: Option<PathBuf>,
     pub(crate) peers: Option<Arc<Peers>>,
     uploads: Arc<Uploads>,
-    copying: Arc<handover::Copying>,
+    handover: Arc<handover::Handover>,
 }
 
 /// The kinds of an attempt's files. Each has its own folder and limits.
@@ -123,7 +122,7 @@ impl Artifacts {
             node: config.node_id,
             data_dir: Some(config.data_dir.clone()),
             peers: Some(peers),
-            copying: Arc::default(),
+            handover: Arc::default(),
             uploads: Arc::new(Uploads::new(&config.data_dir, limits)),
         }
     }
@@ -171,6 +170,9 @@ impl Artifacts {
             Part::Output(part) => (Kind::Output, *part),
             part => (Kind::Artifacts, part),
         };
+        if matches!(part, Part::Room) && !self.heirs().is_empty() {
+            return Err(io::Error::other("this node is leaving too"));
+        }
         let folder = self.data_dir.as_ref().and_then(|data_dir| match kind {
             Kind::Artifacts => artifacts_folder(data_dir, &job, attempt),
             Kind::Output => Outputs::new(data_dir).of_attempt(&job, attempt),

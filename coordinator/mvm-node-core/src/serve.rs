@@ -265,7 +265,7 @@ async fn run(
     ));
     keeper.spawn(Arc::clone(&app).monitor_forges());
     let reloadable = Reloadable {
-        artifacts,
+        artifacts: artifacts.clone(),
         access,
         worker: node_worker,
         repositories,
@@ -342,6 +342,7 @@ async fn run(
     stop_workflows.send_replace(true);
     // The engine enforces the grace period itself.
     workflows.join_next().await;
+    artifacts.announce(&*store, true).await;
     store.refuse_clients();
     app.end_streams();
     store.shut_down().await;

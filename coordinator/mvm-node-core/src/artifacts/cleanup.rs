@@ -45,11 +45,7 @@ impl Artifacts {
         let sweeping = async {
             loop {
                 let uploads = Arc::clone(&self.uploads);
-                run_blocking(data_dir, move |_| {
-                    uploads.expire(Instant::now());
-                    Ok(())
-                })
-                .await;
+                run_blocking(data_dir, move |_| Ok(uploads.expire(Instant::now()))).await;
                 let swept = sweep(&*store, data_dir).await;
                 sleep(swept.map_or(RETRY_DELAY, |()| SWEEP_PERIOD)).await;
             }
@@ -62,7 +58,12 @@ impl Artifacts {
                 run_blocking(data_dir, |path| Outputs::new(path).keep_bound()).await;
             }
         };
-        tokio::join!(sweeping, trimming);
+        let returning = async {
+            while !self.announce(&*store, false).await {
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        tokio::join!(sweeping, trimming, returning);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Copies the artifacts and long output of a node that is about to leave to the other nodes.
 //!
 //! The node keeps its own files, so a change of members that is refused or abandoned loses nothing.
+//! A stop may be a mere restart, so it copies nothing, and only leaves a warning in a record.
 
 use std::{
     collections::BTreeSet,
@@ -12,25 +13,43 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_api_core::{ArtifactPiece, ArtifactUpload};
 use mvm_job_core::retention::used_bytes;
-use mvm_queue_core::{FencingToken, JobId};
+use mvm_queue_core::{Answer, Change, Command, FencingToken, JobId, Query};
 use tokio::{
     sync::Mutex,
     task::{JoinSet, spawn_blocking},
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
 use super::{
     Artifacts, Kind, PIECE_BYTES, Part, StoredFile, UploadError, cleanup, list, outputs, read,
 };
+use crate::{
+    consensus::{Barrier, Proposal, Reading},
+    id,
+    store::{Deadline, Store},
+};
 
 /// A request waits this long for the copying, which then continues without it.
 const WAIT: Duration = Duration::from_secs(1);
+/// A node counts as leaving for this long after a request, which covers the change of members.
+const LEAVING_TIME: Duration = Duration::from_secs(10);
+/// The set of records whose keys are the nodes that were drained or stopped with files.
+const STRANDED: &str = "stranded_files";
+/// Limits the delay of a stop if there is no majority.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// At most one task, which returns the folders that other nodes now have.
-pub(super) type Copying = Mutex<JoinSet<io::Result<BTreeSet<Folder>>>>;
+#[derive(Debug, Default)]
+pub(super) struct Handover {
+    /// At most one task, which returns the folders that other nodes now have.
+    task: Mutex<JoinSet<io::Result<BTreeSet<Folder>>>>,
+    /// The folders of the last complete handover.
+    copied: parking_lot::Mutex<BTreeSet<Folder>>,
+    /// The heirs and the time of the last request.
+    request: parking_lot::Mutex<Option<(Vec<u64>, Instant)>>,
+}
 
-#[derive(Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Folder {
+#[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
+struct Folder {
     kind: Kind,
     job: JobId,
     token: FencingToken,
@@ -40,32 +59,79 @@ pub(super) struct Folder {
 impl Artifacts {
     /// Has `node` copy its files to `heirs`. Returns whether that is finished, or the node is down.
     pub(crate) async fn hand_over(&self, node: u64, heirs: Vec<u64>) -> Result<bool, String> {
-        let (job, token) = (&JobId(String::new()), FencingToken(0));
-        if self
-            .ask_json::<Vec<StoredFile>>(node, job, token, Part::List)
-            .await
-            .is_err()
-        {
+        if !self.is_up(node).await {
             return Ok(true);
         }
+        let (job, token) = (&JobId(String::new()), FencingToken(0));
         let response = self.ask_json(node, job, token, Part::HandOver(heirs)).await;
         response.map_err(|_| "it runs an older release, or has stopped responding")?
+    }
+
+    async fn is_up(&self, node: u64) -> bool {
+        let (job, token) = (&JobId(String::new()), FencingToken(0));
+        let files = self.ask_json::<Vec<StoredFile>>(node, job, token, Part::List);
+        files.await.is_ok()
+    }
+
+    /// Empty unless this node is leaving.
+    pub(super) fn heirs(&self) -> Vec<u64> {
+        match &*self.handover.request.lock() {
+            Some((heirs, at)) if at.elapsed() < LEAVING_TIME => heirs.clone(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the node that takes new uploads while this one is leaving.
+    pub(crate) async fn receiver(&self) -> Option<u64> {
+        for heir in self.heirs() {
+            if self.is_up(heir).await {
+                return Some(heir);
+            }
+        }
+        None
+    }
+
+    /// Records whether this node goes away with files. Returns `false` if the store is unavailable.
+    pub(crate) async fn announce<S: Store>(&self, store: &S, is_going: bool) -> bool {
+        let data_dir = self.data_dir.clone();
+        let all = spawn_blocking(move || data_dir.map(|it| folders(&it))).await;
+        let all = BTreeSet::from_iter(all.ok().flatten().unwrap_or_default());
+        let is_stranded = is_going && !all.is_subset(&self.handover.copied.lock());
+        all.is_empty() || record(store, self.node, is_stranded).await
+    }
+
+    /// Returns whether `node` has gone away with files. It says so once, as the host may be lost.
+    pub(crate) async fn take_warning<S: Store>(&self, store: &S, node: u64) -> bool {
+        let (set, key) = (STRANDED.into(), node.to_string());
+        let query = Query::Record { set, key };
+        for barrier in [Barrier::Linearizable, Barrier::Local] {
+            let reading = store.read(barrier, query.clone(), Deadline::starting_now());
+            if let Ok(Reading::Done { answer, .. }) = timeout(WAIT, reading).await {
+                return matches!(answer, Answer::Records { records } if !records.is_empty())
+                    && !tokio::join!(self.is_up(node), record(store, node, false)).0;
+            }
+        }
+        false
     }
 
     /// Serves [`Part::HandOver`].
     pub(super) async fn continue_copying(&self, heirs: &[u64]) -> io::Result<bool> {
         let deadline = Instant::now() + WAIT;
-        let (Ok(mut task), Some(data_dir)) = (self.copying.try_lock(), &self.data_dir) else {
+        *self.handover.request.lock() = Some((heirs.to_vec(), Instant::now()));
+        let (Ok(mut task), Some(data_dir)) = (self.handover.task.try_lock(), &self.data_dir) else {
             return Ok(self.data_dir.is_none());
         };
         while let Ok(ended) = timeout_at(deadline, task.join_next()).await {
             let mut copied = ended.transpose()?.transpose()?.unwrap_or_default();
             let (this, heirs, data_dir) = (self.clone(), heirs.to_vec(), data_dir.clone());
-            // Jobs may have ended meanwhile.
-            let mut rest = spawn_blocking(move || folders(&data_dir)).await?;
+            // Jobs and uploads may have ended meanwhile.
+            let (uploads, now) = (self.uploads.clone(), std::time::Instant::now());
+            let scan = move || (uploads.expire(now), folders(&data_dir));
+            let (arriving, mut rest) = spawn_blocking(scan).await?;
             rest.retain(|folder| !copied.contains(folder));
             if rest.is_empty() {
-                return Ok(true);
+                *self.handover.copied.lock() = copied;
+                return Ok(arriving == 0);
             }
             task.spawn(async move {
                 for group in rest.chunk_by(|a, b| a.kind == b.kind) {
@@ -117,11 +183,8 @@ impl Artifacts {
         let files = u32::try_from(all.len()).unwrap_or(u32::MAX);
         let bytes = all.iter().map(|file| file.artifact.bytes).sum();
         let mut stored = Ok::<_, UploadError>(all.is_empty());
-        'files: for StoredFile {
-            artifact,
-            executable,
-        } in all
-        {
+        'files: for file in all {
+            let (artifact, executable) = (file.artifact, file.executable);
             for offset in (0..artifact.bytes.max(1)).step_by(PIECE_BYTES as usize) {
                 let (path, file) = (artifact.path.clone(), folder.path.join(&artifact.path));
                 let base64 = match artifact.bytes {
@@ -174,22 +237,31 @@ impl Artifacts {
     }
 }
 
+/// Returns whether the store has decided on the write.
+async fn record<S: Store>(store: &S, node: u64, is_stranded: bool) -> bool {
+    let (set, key) = (STRANDED.into(), node.to_string());
+    let value = is_stranded.then(String::new);
+    let command = Command {
+        request: id::own_request(&format!("{STRANDED}-{}", id::random_incarnation())),
+        at: id::now(),
+        change: Change::SetRecord { set, key, value },
+    };
+    let writing = store.propose(command, Deadline::starting_now());
+    let written = timeout(RECORD_TIMEOUT, writing).await;
+    written.is_ok_and(|it| !matches!(it, Proposal::Unavailable { .. } | Proposal::Unknown))
+}
+
 /// Lists the folders of all attempts that have ended. Blocks.
 fn folders(data_dir: &Path) -> Vec<Folder> {
-    let (jobs, mut folders) = (
-        BTreeSet::from_iter(cleanup::jobs_with_files(data_dir)),
-        Vec::new(),
-    );
+    let jobs = BTreeSet::from_iter(cleanup::jobs_with_files(data_dir));
+    let mut folders = Vec::new();
     for kind in [Kind::Artifacts, Kind::Output] {
         for job in &jobs {
             let entries = data_dir.join(kind.folder()).join(&job.0).read_dir();
             for entry in entries.into_iter().flatten().flatten() {
                 let (job, path) = (job.clone(), entry.path());
-                if let Ok(token) = entry
-                    .file_name()
-                    .to_string_lossy()
-                    .parse()
-                    .map(FencingToken)
+                let number = entry.file_name().to_string_lossy().parse();
+                if let Ok(token) = number.map(FencingToken)
                     && !outputs::is_running(&path)
                 {
                     folders.push(Folder {

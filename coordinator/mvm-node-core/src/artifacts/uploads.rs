@@ -101,10 +101,11 @@ impl Uploads {
         received
     }
 
-    /// Discards the uploads that their workers have abandoned. Blocks.
-    pub(super) fn expire(&self, now: Instant) {
+    /// Discards the uploads that their workers have abandoned, and counts the others. Blocks.
+    pub(super) fn expire(&self, now: Instant) -> usize {
         let mut open = self.open.lock();
         open.retain(|_, (_, used)| now.saturating_duration_since(*used) < IDLE_MAX);
+        open.len()
     }
 
     fn store(

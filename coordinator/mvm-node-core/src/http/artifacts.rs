@@ -100,7 +100,11 @@ pub(super) async fn receive<S: Store>(
     body: Body,
 ) -> Result<Json<ArtifactsReceived>, Problem> {
     let upload: ArtifactUpload = body::json_up_to(&headers, body, UPLOAD_BYTES_MAX).await?;
-    let (token, node) = (upload.token, upload.node.unwrap_or(app.node));
+    let node = match upload.node {
+        None => app.host.artifacts.receiver().await,
+        chosen => chosen,
+    };
+    let (token, node) = (upload.token, node.unwrap_or(app.node));
     // If the lease ends right after this check, the files still go only to their own attempt.
     check_lease(app, &job, token).await?;
     let (artifacts, part) = (&app.host.artifacts, kind.part(Part::Upload(upload)));

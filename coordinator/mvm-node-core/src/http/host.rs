@@ -32,6 +32,7 @@ pub(super) async fn drain<S: Store>(
 ) -> Result<Sorted<WorkerView>, Problem> {
     let Drain { draining } = body::json(&headers, body).await?;
     app.host.control.drain(draining);
+    app.host.artifacts.announce(&*app.store, draining).await;
     tracing::info!(draining, "a client changed this node's draining state");
     Ok(Sorted(view(&app)))
 }

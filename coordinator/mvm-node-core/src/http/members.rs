@@ -45,6 +45,14 @@ pub(super) async fn change<S: Store>(
 
 /// Makes a change. A live node that is to leave hands its files over first.
 async fn change_with_files<S: Store>(app: &App<S>, change: MemberChange) -> ChangeOutcome {
+    if let MemberChange::Remove(node) | MemberChange::Replace(node, _) = change
+        && app.host.artifacts.take_warning(&*app.store, node).await
+    {
+        return ChangeOutcome::Refused(format!(
+            "node {node} was stopped before it handed over its artifacts and long output; to keep \
+             them, start it on its old host and repeat the command; to give them up, just repeat it"
+        ));
+    }
     match change {
         MemberChange::Remove(node) => match hand_over(app, node).await {
             Some(obstacle) => obstacle,

@@ -66,9 +66,11 @@ pub(super) async fn output<S: Store>(
     }
     let cause = artifacts::departure(&app, &attempt).await;
     let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
-    Err(Problem::not_found(format!("no output of this attempt is kept on disk{cause}")).hint(
-"GET /api/v1/jobs/{id}/log returns the log, which is the whole output unless it marks an \
-         omission"))
+    let detail = format!("no output of this attempt is kept on disk{cause}");
+    Err(Problem::not_found(detail).hint(
+        "GET /api/v1/jobs/{id}/log returns the log, which is the whole output unless it marks an \
+         omission",
+    ))
 }
 
 /// `POST /api/v1/jobs/{id}/output`

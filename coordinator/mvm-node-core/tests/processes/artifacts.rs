@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     cluster::{Cluster, wait},
@@ -78,12 +78,33 @@ fn any_node_serves_the_artifacts_of_a_node_that_is_up_or_has_handed_them_over() 
     cluster.start(3);
     cluster.wait_ready(3);
     let removal = json!({"action": "remove", "node": 3});
-    wait("node 3 is removed", || {
-        match post_json(cluster.address(1), "/api/v1/members", &removal) {
-            Ok(answer) if answer.status == 200 => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    });
+    let address = format!(
+        "{}:{}:9001",
+        cluster.address(3),
+        cluster.workflows(3).port()
+    );
+    let replacement = json!({"action": "replace", "node": 3, "address": address});
+    let first = cluster.address(1);
+    let expect = |change: &Value, status, words: &str| {
+        wait(words, || {
+            match post_json(first, "/api/v1/members", change) {
+                Ok(answer) if answer.status == status && answer.text().contains(words) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        });
+    };
+    cluster.stop(3);
+    expect(&replacement, 409, "stopped before it handed over");
+    cluster.start(3);
+    cluster.wait_ready(3);
+    // No node accepts this as output.
+    fs::write(output.join("other"), "").unwrap();
+    expect(&removal, 409, "could not hand over");
+    fs::remove_file(output.join("other")).unwrap();
+    expect(&replacement, 409, "stop it first");
+    let has_copy = |node| cluster.data_dir(node).join("outputs").join(id).exists();
+    assert!(has_copy(1) || has_copy(2));
+    expect(&removal, 200, "pending");
     cluster.kill(3);
     let fetch = |path: String| get(cluster.address(2), &path).unwrap();
     wait("node 2 knows of the removal", || {
