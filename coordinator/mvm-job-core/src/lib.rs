@@ -18,8 +18,8 @@ pub use self::{
     host::{Machines, Size, Source},
     order::may_be_violation,
     payload::{
-        Checkout, KEPT_FIELD, KIND, MachineJob, Network, SIZE_PREFIX, Shard, TIME_LIMIT_MS, read_secret,
-        script_command, size_label,
+        Checkout, KEPT_FIELD, KIND, MachineJob, Network, SIZE_PREFIX, Shard, TIME_LIMIT_MS,
+        read_secret, script_command, size_label,
     },
     repository::{RepositoryUrl, submodule_url},
 };

@@ -178,7 +178,7 @@ pub enum Change {
         keep_frames: Option<NonZeroU64>,
     },
     /// Pauses a pending job, or asks a workflow's worker to release it for a pause. A claimed
-    /// deployment is paused if it returns to pending without a start.
+    /// deployment cannot start until it is resumed.
     Pause {
         /// The job's id.
         job: JobId,

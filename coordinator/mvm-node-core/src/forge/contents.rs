@@ -19,7 +19,7 @@ use crate::{
 
 /// Room for the largest file in Base64, with its description.
 const BODY_BYTES_MAX: usize = 4 * JOBS_FILE_BYTES_MAX;
-/// A comparison may include the changes of the removed commits.
+/// A comparison may include the changes of the commits in between.
 const COMPARISON_BYTES_MAX: usize = 8 << 20;
 /// The refusals of GitHub and GitLab for histories that share no commit.
 const UNRELATED: [&str; 2] = ["No common ancestor", "Merge Base Not Found"];
@@ -66,7 +66,7 @@ pub(super) async fn contains<S: Store>(
     commit: &str,
 ) -> Result<bool, RequestError> {
     let route = match repository.forge {
-        Forge::GitHub => format!("compare/{head}...{commit}?per_page=1"),
+        Forge::GitHub => format!("compare/{commit}...{head}?per_page=1"),
         Forge::Gitea => format!("compare/{head}...{commit}?files=false&verification=false"),
         Forge::GitLab => format!("repository/merge_base?refs[]={head}&refs[]={commit}"),
     };
@@ -99,6 +99,7 @@ pub(super) async fn contains<S: Store>(
 
 fn interpret(forge: Forge, answer: &Value, commit: &str) -> Option<bool> {
     let base = match forge {
+        Forge::GitHub if answer["status"] == "ahead" => return Some(true),
         Forge::GitHub => &answer["merge_base_commit"]["sha"],
         Forge::GitLab => &answer["id"],
         // It has no merge base, but lists the commits that the head lacks.

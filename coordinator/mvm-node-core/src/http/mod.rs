@@ -23,6 +23,7 @@ mod members;
 mod metrics;
 mod names;
 mod observe;
+mod older_workers;
 mod openapi;
 mod output;
 mod pages;

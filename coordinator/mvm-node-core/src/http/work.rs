@@ -15,20 +15,20 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_api_core::{
-    CHUNKS_BODY_BYTES_MAX, Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held, Leased,
-    Logged, NewChunk, NewChunks, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
+    CHUNKS_BODY_BYTES_MAX, Changed, Contact, Finish, FinishAndClaim, FinishedAndClaimed, Held,
+    Leased, Logged, NewChunk, NewChunks, Offer, Output, Prospect, RemoteWorker, Renewed, Workers,
     generic::{Claimed, Claims},
 };
 use mvm_queue_core::{
-    Answer, CHUNK_BYTES_MAX, Change, Effect, JobId, KeeperFact, OutputChunk, Query, RawClaim,
-    RawJson, Report, RequestId, validate_offer,
+    Answer, CHUNK_BYTES_MAX, Change, Effect, JobId, JobState, KeeperFact, OutputChunk, Query,
+    RawClaim, RawJson, Report, RequestId, validate_offer,
 };
 use tokio::time::{sleep, timeout_at};
 
 use super::{
     App, body,
     drain::is_drained,
-    labels,
+    labels, older_workers,
     problem::Problem,
     queue::check_kind,
     roster::Presence,
@@ -207,7 +207,10 @@ pub(super) async fn take<S: Store>(
     let effect = propose(app, &request, change).await;
     app.invitations.remove(&worker);
     match effect? {
-        Effect::Claimed { claims } => Ok((claims, request)),
+        Effect::Claimed { claims } => Ok((
+            older_workers::start_deployments(app, headers, claims).await?,
+            request,
+        )),
         other => Err(mismatch(&other)),
     }
 }
@@ -296,6 +299,13 @@ pub(super) async fn start<S: Store>(
     body: Body,
 ) -> Answered {
     let Held { token } = body::json(&headers, body).await?;
+    if older_workers::has_started(&app, &headers, &job, token).await? {
+        let changed = Changed {
+            id: job,
+            state: JobState::InProgress,
+        };
+        return Ok(of_request(Sorted(changed), &request_id(&app, &headers)?));
+    }
     let change = Change::Start {
         job: job.clone(),
         token,
@@ -495,6 +505,7 @@ pub(super) async fn finish_and_claim<S: Store>(
             Ok(Effect::Claimed { claims }),
         ] => {
             let (state, claims) = (*state, std::mem::take(claims));
+            let claims = older_workers::start_deployments(&app, &headers, claims).await?;
             let response = leased(claims, |claims| FinishedAndClaimed { id, state, claims });
             Ok(of_request(Sorted(response), &request))
         }
@@ -505,7 +516,7 @@ pub(super) async fn finish_and_claim<S: Store>(
 
 #[cfg(test)]
 mod tests {
-    use mvm_queue_core::JobSpec;
+    use mvm_queue_core::{JobSpec, deployment_key};
     use serde_json::json;
 
     use super::*;
@@ -548,6 +559,42 @@ mod tests {
             )
             .await;
             assert_eq!(leased(claims, drop).lease_ms, Some(60_000));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_deployment_starts_with_the_claim_of_an_older_worker() {
+        for (agent, state) in [
+            ("mvm-client/0.1.1", JobState::InProgress),
+            ("mvm-client/0.1.10", JobState::Claimed),
+        ] {
+            let app = Arc::new(App::on_host(
+                Arc::new(MemoryStore::new()),
+                1,
+                "secret",
+                Guard::default(),
+                Host::default(),
+            ));
+            let spec = json!({
+                "kind": "machine", "payload": {"name": "d", "repository": "https://h/a"},
+                "idempotency_key": "mvm-ci.push:d",
+                "concurrency": {"key": deployment_key("https://h/a", "d"), "limit": 1},
+            });
+            let jobs = app.jobs();
+            let (job, _) = jobs
+                .world()
+                .submit(serde_json::from_value(spec).unwrap())
+                .await
+                .unwrap();
+            let mut headers = HeaderMap::new();
+            headers.insert("user-agent", agent.parse().unwrap());
+            headers.insert("content-type", "application/json".parse().unwrap());
+            let offer = serde_json::from_value(json!({"worker": "w"})).unwrap();
+            assert_eq!(take(&app, None, &headers, offer).await.unwrap().0.len(), 1);
+            assert_eq!(jobs.world().get(&job).await.unwrap().unwrap().state, state);
+            start(State(app), NamedJob(job), headers, r#"{"token": 1}"#.into())
+                .await
+                .unwrap();
         }
     }
 

@@ -74,10 +74,11 @@ fn start(state: &mut State, claim: &RawClaim) -> bool {
         })
         .is_err()
     {
+        // The queue counts this as a cancellation if there was one.
         let _ = state.apply(Change::Finish {
             job,
             token,
-            report: Report::Cancelled,
+            report: Report::Lost,
         });
         return false;
     }

@@ -114,15 +114,16 @@ impl Queue {
 
     pub(super) fn start(&mut self, id: &JobId, token: FencingToken, at: UnixMillis) -> Outcome {
         let seq = self.held(id, token)?;
-        let job = &mut self.at(seq).job;
+        let job = &self.at(seq).job;
         let (from, is_deployment) = (job.state, is_deployment(&job.spec));
-        if from != JobState::Claimed || (is_deployment && job.cancel_requested) {
+        if from != JobState::Claimed
+            || (is_deployment && (job.cancel_requested || job.paused.is_some()))
+        {
             return Err(Refusal::IllegalTransition {
                 from,
                 to: JobState::InProgress,
             });
         }
-        job.paused.take_if(|_| is_deployment);
         if let Some(attempt) = self.attempt(seq) {
             attempt.started_at_ms = Some(at);
         }

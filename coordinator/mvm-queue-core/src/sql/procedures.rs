@@ -324,10 +324,10 @@ fn start() -> Procedure {
         body: format!(
             "{decide} {unless}
             UPDATE attempts SET started_at_ms = NEW.at WHERE job_seq = {JOB} AND token = NEW.token;
-            UPDATE jobs SET state = 'in_progress', updated_at_ms = NEW.at,
-                paused = iif(is_deployment, NULL, paused) WHERE id = NEW.job;",
+            UPDATE jobs SET state = 'in_progress', updated_at_ms = NEW.at WHERE id = NEW.job;",
             decide = decide_held(
-                "WHEN job.state <> 'claimed' OR (job.is_deployment AND job.cancel_requested)
+                "WHEN job.state <> 'claimed'
+                    OR (job.is_deployment AND (job.cancel_requested OR job.paused IS NOT NULL))
                     THEN 'illegal_transition' ELSE 'started'",
                 &[]
             ),

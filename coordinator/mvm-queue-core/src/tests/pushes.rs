@@ -144,7 +144,8 @@ fn a_deployment_is_tried_again_or_withdrawn_before_its_start() {
     check("lease claim lost", "pending");
     check("lease claim lost claim lease", "dead the worker");
     check("pause lease", "paused pending");
-    check("pause start pause!", "in_progress -");
+    check("pause start!", "paused claimed");
+    check("start pause!", "in_progress -");
     check("pause cancel start! grace", "cancelled asked");
 }
 

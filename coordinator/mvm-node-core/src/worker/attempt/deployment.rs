@@ -14,6 +14,9 @@ use super::{
 };
 use crate::cancellation::UPLOAD_TIME;
 
+/// Most holds end in a moment. After this many tries, a held deployment returns to the queue.
+const REFUSALS_MAX: u32 = 20;
+
 impl<'a> JobAttempt<'a> {
     /// Whether this is a deployment whose start may be committed.
     pub(super) const fn is_deploying(&self) -> bool {
@@ -26,20 +29,21 @@ impl<'a> JobAttempt<'a> {
         self.renewer.set_confirmation_timeout(None);
         self.start_time_limit();
         let (queue, RawClaim { job, token, .. }) = (&*self.runner.queue, self.claim);
-        let request = request_id(self.claim, "start");
-        let mut may_have_started = false;
+        let mut request = request_id(self.claim, "start");
+        let (mut may_have_started, mut refusals) = (false, 0);
         while let Err(failure) = queue.update(&request, job, *token, Update::Start).await {
             // Giving up after a start would hold the target for a command that never ran.
             may_have_started |= failure == Failure::Unknown;
             let is_late = self.renewer.confirmed_at().elapsed() > self.lease;
             if failure == Failure::Refused {
-                // The cause may be a cancellation, which needs a report.
-                return match self.renewer.confirm().await? {
-                    Directive::Cancel => Ok(Directive::Cancel),
-                    Directive::Continue => Err(LeaseLost),
-                };
-            }
-            if is_late && !may_have_started {
+                // The cause is a cancellation, which needs a report, or a hold.
+                match self.renewer.confirm().await? {
+                    Directive::Cancel => return Ok(Directive::Cancel),
+                    Directive::Continue if refusals == REFUSALS_MAX => return Err(LeaseLost),
+                    Directive::Continue => refusals += 1,
+                }
+                request = request_id(self.claim, &format!("start{refusals}"));
+            } else if is_late && !may_have_started {
                 return Err(LeaseLost);
             }
             sleep(OUTPUT_BATCH_INTERVAL).await;
