@@ -568,13 +568,13 @@ mod tests {
             ("mvm-client/0.1.1", JobState::InProgress),
             ("mvm-client/0.1.10", JobState::Claimed),
         ] {
-            let app = Arc::new(App::on_host(
+            let app = App::on_host(
                 Arc::new(MemoryStore::new()),
                 1,
                 "secret",
                 Guard::default(),
                 Host::default(),
-            ));
+            );
             let spec = json!({
                 "kind": "machine", "payload": {"name": "d", "repository": "https://h/a"},
                 "idempotency_key": "mvm-ci.push:d",

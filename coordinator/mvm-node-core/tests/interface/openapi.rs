@@ -89,7 +89,7 @@ async fn bodies_have_the_fields_that_are_read() {
         );
         checked += 1;
     }
-    assert_eq!(checked, 19);
+    assert_eq!(checked, 20);
 }
 
 #[tokio::test]
