@@ -56,6 +56,9 @@ pub(super) fn run(mut state: State) -> Run {
             run.release(job);
         }
     }
+    if let Some(job) = job(&run, &mut rng, |it| it.state == JobState::Failed) {
+        run.retry(job);
+    }
     run
 }
 
