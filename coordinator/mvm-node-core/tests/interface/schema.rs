@@ -41,6 +41,10 @@ fn check(
         "anyOf" => return any_of(root, told, value),
         "oneOf" => fitting(root, told, value) == 1,
         "properties" => return properties(root, schema, told, value),
+        "additionalProperties" if told.is_object() => {
+            let mut values = value.as_object().into_iter().flat_map(Map::values);
+            return values.try_for_each(|value| validate(root, told, value));
+        }
         // Judged with the properties.
         "additionalProperties" => told == false,
         "required" => {
