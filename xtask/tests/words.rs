@@ -414,7 +414,7 @@ fn users_read_no_banned_phrase() {
 }
 
 /// The crates whose comments have all been reviewed. New crates belong here.
-const PLAIN_COMMENTS: [&str; 14] = [
+const PLAIN_COMMENTS: [&str; 15] = [
     "crates/mvm-test",
     "cli/mvm-ci-core",
     "common/mvm-http",
