@@ -154,7 +154,10 @@ impl Control {
         let _ = tokio::time::timeout(grace, idle).await;
         self.orders.send_replace(Order::GiveBack);
         if !self.deployments.is_closed() {
-            tracing::warn!("waiting for a running deployment; `mvm-ci job cancel` ends it sooner");
+            tracing::warn!(
+                "waiting for a running deployment; `mvm-ci job cancel` ends it sooner only while \
+                 the cluster accepts this worker"
+            );
         }
     }
 

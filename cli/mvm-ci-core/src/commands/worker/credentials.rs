@@ -18,6 +18,8 @@ use crate::{
 /// The interval between reads of the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+const REVOKED: &str = "the cluster refuses this worker's token; a running deployment continues, \
+    but can be neither cancelled nor reported; to kill it, send this worker SIGTERM twice";
 /// A token may be revoked just before its successor arrives, so the files get this many more reads.
 const READS_AFTER_REFUSAL: u32 = 5;
 
@@ -67,6 +69,9 @@ impl Credentials {
                     ..
                 }
             );
+            if is_revoked {
+                tracing::warn!(error = printable(&fatal.to_string()), "{REVOKED}");
+            }
             if !(is_revoked && self.token_file.is_some() && self.recover(contact).await) {
                 return fatal;
             }

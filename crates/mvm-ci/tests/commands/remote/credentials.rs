@@ -35,6 +35,8 @@ fn a_job_survives_the_change_of_its_workers_token() {
     });
     team.open("changed");
     assert_eq!(team.wait_for(&job, "completed"), ["w succeeded"]);
+    team.succeed(&["token", "revoke", "new", "--file", "tokens.toml"]);
+    worker.wait_for_log("the cluster refuses this worker's token");
     assert!(!worker.log().contains(&new[..20]));
 }
 
