@@ -4,17 +4,19 @@
 //! [`crate::join`] admits the other nodes, and [`crate::store`] creates backups.
 
 use std::{
+    error::Error,
     ffi::OsString,
     fs::{self, File, TryLockError},
     io,
     os::unix::{
         ffi::{OsStrExt as _, OsStringExt as _},
-        fs::MetadataExt as _,
+        fs::{MetadataExt as _, OpenOptionsExt as _},
     },
     path::{Path, PathBuf},
     time::UNIX_EPOCH,
 };
 
+use mvm_push::{DRILL, RESTORED};
 use mvm_queue_core::sql;
 use mvm_store_core::{Incarnation, Loss, Reach, Salvaged, SetAside};
 use rusqlite::{Connection, OpenFlags};
@@ -22,6 +24,7 @@ use rusqlite::{Connection, OpenFlags};
 use crate::{
     join::{Directory, LOCK_FILE, STORE},
     protocol::Phase,
+    store::rows,
 };
 
 /// In the data directory: what could be read of a store that has lost something. The operator
@@ -172,6 +175,53 @@ impl Source {
         Ok(source)
     }
 
+    /// Holds the deployments that have not begun, because the former cluster may have run them.
+    /// A backup is copied to `data_dir` for that, so that no store ever exists without the holds.
+    pub(crate) fn prepare(
+        mut self,
+        asked: &Restore<'_>,
+        data_dir: &Path,
+    ) -> Result<Self, RestoreError> {
+        self.replaces = asked.replaces;
+        self.hold(data_dir).map_err(|error| RestoreError::Backup {
+            path: asked.from.to_owned(),
+            detail: format!("could not prepare a copy in the data directory: {error}"),
+        })?;
+        Ok(self)
+    }
+
+    fn hold(&mut self, data_dir: &Path) -> Result<(), Box<dyn Error>> {
+        if !self.is_temporary {
+            let mut backup = File::open(&self.path)?;
+            (self.path, self.is_temporary) = (data_dir.join("restoring.sqlite"), true);
+            // An interrupted restore may have left one.
+            let _ = fs::remove_file(&self.path);
+            let mut private = File::options();
+            private.write(true).create_new(true).mode(0o600);
+            io::copy(&mut backup, &mut private.open(&self.path)?)?;
+        }
+        let database = Connection::open(&self.path)?;
+        database.execute_batch("PRAGMA journal_mode = MEMORY; BEGIN")?;
+        let version: String = database.query_row(sql::VERSION_QUERY, (), |row| row.get(0))?;
+        for statement in sql::upgrade(version.parse()?) {
+            rows(&database, &statement)?;
+        }
+        let names = rows(&database, &sql::job_names())?;
+        rows(&database, &sql::mark_deployments(&names))?;
+        let pause =
+            "UPDATE jobs SET paused = ?1, waits_for = iif(state = 'pending', 'paused', NULL)
+            WHERE is_deployment AND state IN ('pending', 'claimed')";
+        if let held @ 1.. = database.execute(pause, [RESTORED])? {
+            tracing::warn!(held, "deployments are held; release or cancel each");
+        }
+        if self.replaces {
+            database.execute("DELETE FROM records WHERE set_name = ?1", [DRILL])?;
+        } else if !self.is_original {
+            database.execute("REPLACE INTO records VALUES (?1, ?1, 'true')", [DRILL])?;
+        }
+        Ok(database.execute_batch("COMMIT; PRAGMA journal_mode = WAL")?)
+    }
+
     /// Returns the data directories that the restored cluster replaces.
     ///
     /// Restoring a node's own directory in its place is the recovery from a lost majority, so it
@@ -303,7 +353,38 @@ pub(crate) fn check_target(directory: &Directory, path: &Path) -> Result<(), Res
 
 #[cfg(test)]
 mod tests {
+    use mvm_queue_core::{deployment_key, push_key};
+
     use super::*;
+
+    #[test]
+    fn a_restore_holds_the_unbegun_deployments_of_an_old_schema() {
+        let directory = tempfile::tempdir().unwrap();
+        let from = &directory.path().join("backup");
+        let old = Connection::open(from).unwrap();
+        let dump = include_str!("../../mvm-queue-core/src/tests/upgrades/version_3.sql");
+        old.execute_batch(dump).unwrap();
+        old.execute_batch("CREATE TABLE _position (id)").unwrap();
+        let deploy = "UPDATE jobs SET kind = 'machine', idempotency_key = ?1 || id,
+            spec = json_set(spec, '$.payload', json_object('repository', 'r', 'name', 'n')),
+            concurrency_key = ?2 WHERE seq IN (SELECT min(seq) FROM jobs GROUP BY state)";
+        old.execute(deploy, [push_key(&[]), deployment_key("r", "n")])
+            .unwrap();
+        let before = fs::read(from).unwrap();
+        for replaces in [false, true] {
+            let source = Source::backup(from).unwrap();
+            let source = source
+                .prepare(&Restore { from, replaces }, directory.path())
+                .unwrap();
+            let copy = Connection::open(source.path()).unwrap();
+            let query = "SELECT group_concat(state ORDER BY state), (SELECT count(*) FROM records)
+                FROM jobs WHERE paused = ?1";
+            let found = copy.query_row(query, [RESTORED], |row| row.try_into());
+            assert_eq!(found, Ok(("claimed,pending".to_owned(), !replaces)));
+        }
+        assert_eq!(fs::read(from).unwrap(), before);
+        assert_eq!(directory.path().read_dir().unwrap().count(), 1);
+    }
 
     #[test]
     fn only_a_moved_directory_in_its_former_place_is_the_original() {

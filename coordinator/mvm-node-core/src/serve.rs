@@ -112,8 +112,14 @@ async fn run(
         directory.begin_restore()?;
         let salvage = || Source::salvage(backup.from, &config.data_dir);
         let found = source.take().map_or_else(salvage, Ok);
-        let found = found.inspect_err(|_refused| directory.end_restore())?;
-        source.insert(found).replaces = backup.replaces;
+        let found = found.and_then(|it| it.prepare(backup, &config.data_dir));
+        source = Some(found.inspect_err(|_refused| directory.end_restore())?);
+        if source.as_ref().and_then(Source::replaced).is_none() {
+            tracing::warn!(
+                "restoring without --replace: new deployments are held until one is released, but \
+                 other jobs run and statuses are posted; drill without [[repository]] and slots"
+            );
+        }
     }
     let access = AccessControl::open(&config)?;
     // It outlives the ports, so that no command reaches this node without finding its token.

@@ -1,7 +1,7 @@
 //! Holds a deployment while a task may still find that its commit was withdrawn.
 //!
 //! A hold is a pause. It is written together with a [`Task::Resume`] that waits for those tasks, so
-//! no crash leaves a deployment paused.
+//! no crash leaves a deployment paused. The hold of a restore has no such task: a user ends it.
 
 use mvm_queue_core::{
     Change, DEPENDENCIES_MAX, Expiry, Job, JobId, JobSpec, JobState, Lookup, Refusal, Report,
@@ -18,6 +18,14 @@ use crate::{
 /// The first version of the queue's schema with which every member knows these tasks.
 const SCHEMA: i64 = 6;
 const REASON: &str = "the forge has not confirmed that this commit is still on its branch or tag";
+/// The reason of a restore's holds. It is stored, and they are recognised by it.
+pub const RESTORED: &str = "the cluster was restored, so this may be deployed already";
+/// The set and the key of a record. While it exists, each new deployment is held.
+pub const DRILL: &str = "drill";
+
+pub(crate) fn is_restored(job: &Job) -> bool {
+    job.paused.as_deref() == Some(RESTORED)
+}
 
 /// Holds each waiting deployment of the ref that is in doubt.
 pub(crate) async fn hold_all(world: &dyn World, push: &Push) -> Result<(), String> {
@@ -73,6 +81,13 @@ pub(crate) async fn changes(
     commit: &str,
     is_forced: bool,
 ) -> Result<Vec<Change>, String> {
+    let pause = |reason: &str| Change::Pause {
+        job: job.clone(),
+        reason: Some(reason.into()),
+    };
+    if world.record(DRILL, DRILL).await?.is_some() {
+        return Ok(vec![pause(RESTORED)]);
+    }
     let mut awaited = Vec::new();
     for (task, event) in undecided(world, push, commit).await? {
         // A forced rerun that follows the task is deliberate.
@@ -100,13 +115,7 @@ pub(crate) async fn changes(
         idempotency_key: key_in(&resumptions(job), &id.0),
         ..resume.spec_after(&id.0, awaited)
     };
-    Ok(vec![
-        world.submission(id, spec),
-        Change::Pause {
-            job: job.clone(),
-            reason: Some(REASON.into()),
-        },
-    ])
+    Ok(vec![world.submission(id, spec), pause(REASON)])
 }
 
 /// Performs a [`Task::Resume`].
@@ -154,6 +163,17 @@ pub(crate) async fn show(world: &dyn World, task: &JobId, push: &Push) -> Result
     Ok(())
 }
 
+/// Shows the holds of a restore in their statuses, once for each job.
+pub async fn show_restored(world: &dyn World) -> Result<(), String> {
+    for state in [JobState::Claimed, JobState::Pending] {
+        let jobs = world.find(Lookup::State(state)).await?;
+        for job in jobs.into_iter().filter(is_restored) {
+            world.announce(&job.id, RESTORED).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the tasks that will end or renew a job's hold.
 pub(crate) async fn resumers(world: &dyn World, job: &JobId) -> Result<Vec<Job>, String> {
     world
@@ -191,6 +211,9 @@ pub async fn release(world: &dyn World, id: &JobId) -> Result<Result<(), Refusal
             .submit(Task::marker(&check.push, &check.name).spec(&release_cause(id, &event)))
             .await?;
     }
+    if is_restored(&job) {
+        world.set_record(DRILL, DRILL.into(), None).await?;
+    }
     world
         .propose(Change::Resume { job: job.id })
         .await
@@ -200,6 +223,9 @@ pub async fn release(world: &dyn World, id: &JobId) -> Result<Result<(), Refusal
 
 /// Returns whether the job is in doubt.
 async fn hold(world: &dyn World, push: &Push, job: &Job) -> Result<bool, String> {
+    if is_restored(job) {
+        return Ok(true);
+    }
     let forced = deliberate(world, push, std::slice::from_ref(job)).await?;
     let changes = changes(world, push, &job.id, revision_of(job), !forced.is_empty()).await?;
     if changes.is_empty() {

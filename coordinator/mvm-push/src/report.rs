@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     ForgeError, Status, Task, World,
     accept::ensure,
-    holds::resumers,
+    holds::{RESTORED, is_restored, resumers},
     keys::revision_of,
     repository::{Forge, Repository},
     results::{self, status_of},
@@ -45,7 +45,9 @@ pub(crate) async fn report(
         (shown, job) = (other, Some(its_job));
     }
     let mut status = status_of(world, job.as_ref()).await?;
-    if let (Status::Queued, Some(job)) = (&status, &job) {
+    if let Some(job) = &job
+        && (status == Status::Queued || is_restored(job))
+    {
         status = waiting(world, &shown, job).await?;
     }
     if matches!(status, Status::Passed | Status::PassedWithoutArtifacts) {
@@ -107,8 +109,12 @@ pub(crate) async fn report(
 /// Returns the status of a queued job. If it names a cause, it is posted again once that is over.
 async fn waiting(world: &dyn World, check: &Check, job: &Job) -> Result<Status, String> {
     let (text, awaited) = if job.paused.is_some() {
+        let cause = match is_restored(job) {
+            true => RESTORED,
+            false => "a newer push may have removed this commit",
+        };
         let text = format!(
-            "Held: a newer push may have removed this commit. Cancel it, or: mvm-ci job release {}",
+            "Held: {cause}. Cancel it, or: mvm-ci job release {}",
             job.id
         );
         (text, resumers(world, &job.id).await?)

@@ -44,6 +44,7 @@ struct Lane {
 pub(super) struct Progress<'a> {
     repositories: &'a [Repository],
     published: Option<String>,
+    has_shown_holds: bool,
     unserved: BTreeMap<BTreeSet<String>, Lane>,
     /// The time since which each update has found no host for a job.
     unserved_since: BTreeMap<JobId, UnixMillis>,
@@ -57,6 +58,7 @@ impl<'a> Progress<'a> {
             repositories,
             unserved: BTreeMap::new(),
             published: None,
+            has_shown_holds: false,
             unserved_since: BTreeMap::new(),
             handled: BTreeSet::new(),
         }
@@ -85,6 +87,10 @@ impl<'a> Progress<'a> {
         }
         if !jobs.leads().await {
             return Ok(());
+        }
+        if !self.has_shown_holds {
+            mvm_push::show_restored(jobs.world()).await?;
+            self.has_shown_holds = true;
         }
         let mut changed = Vec::new();
         if let Some(hosts) = all_hosts(jobs).await? {

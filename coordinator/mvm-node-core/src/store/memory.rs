@@ -3,7 +3,7 @@
 //! It is fast because it needs no consensus, and realistic because it runs the replicas' stored
 //! procedures. Tests can inject faults. It has no timekeeper, so leases do not expire.
 
-mod database;
+pub(super) mod database;
 
 use std::{sync::Arc, time::Duration};
 

@@ -56,6 +56,7 @@ pub(crate) use self::{
     backups::{FOLDER as BACKUPS, prepare as prepare_backups},
     cluster::{ClusterStore, Role},
     forward::{FORWARDED_MAX, ForwardedCommand, ForwardedOutcome},
+    memory::database::rows,
     peers::{Exchange, Peers},
     room::CUT_REMARKS,
     space::keep as keep_space,

@@ -14,6 +14,7 @@ mod ending;
 mod files;
 mod forge;
 mod node;
+mod restore;
 mod run;
 mod simulation;
 mod state;

@@ -71,7 +71,10 @@ impl Database {
 }
 
 /// Runs a statement to its end. Each row is one text.
-fn rows(connection: &Connection, statement: &Statement) -> rusqlite::Result<Vec<String>> {
+pub(crate) fn rows(
+    connection: &Connection,
+    statement: &Statement,
+) -> rusqlite::Result<Vec<String>> {
     let parameters = statement.parameters.iter().map(|value| {
         ToSqlOutput::Borrowed(match value {
             Value::Null => ValueRef::Null,
