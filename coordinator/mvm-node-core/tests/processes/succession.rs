@@ -94,7 +94,12 @@ fn without_the_flag_a_cluster_that_has_gone_on_serving_is_not_stopped() {
     (1..=2).for_each(|node| cluster.start(node));
     (1..=2).for_each(|node| cluster.wait_ready(node));
     cluster.resume(3);
-    shows(&cluster, 3, "/metrics", "other_cluster_nodes 2");
+    // It first gets the introductions that were sent before the election.
+    wait("it has seen the leader", || {
+        let text =
+            fs::read_to_string(cluster.data_dir(3).join("succession.json")).unwrap_or_default();
+        text.contains("[]").then_some(()).ok_or(text)
+    });
     cluster.kill(1);
     cluster.start(1);
     cluster.wait_ready(1);
