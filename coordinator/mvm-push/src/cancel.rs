@@ -9,6 +9,8 @@ use crate::{
 };
 
 pub(crate) const SUPERSEDED: &str = "superseded by a newer push";
+pub(crate) const BRANCH_DELETED: &str = "the branch was deleted";
+pub(crate) const TAG_DELETED: &str = "the tag was deleted";
 
 /// A newer push spares deployments and their prerequisites. A deletion, or a move of a tag,
 /// withdraws the commit, and spares only the deployments that have begun. So does a force push, for
@@ -22,8 +24,8 @@ pub(crate) async fn cancel_replaced(
     let is_deleted = push.revision == NO_COMMIT;
     let reason = match is_deleted {
         true if push.fork => "the pull request was closed",
-        true if push.tag => "the tag was deleted",
-        true => "the branch was deleted",
+        true if push.tag => TAG_DELETED,
+        true => BRANCH_DELETED,
         false => SUPERSEDED,
     };
     // A job comes before those that it needs, so their end does not start an `always` job.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Task, World, deployed, dispatch::dispatch, force_push, holds, report::report,
-    repository::Repository, rerun, tags,
+    repository::Repository, rerun, results, tags,
 };
 
 /// Returns the result of the task with this id. After an error, it must be tried again.
@@ -32,6 +32,7 @@ pub async fn perform(
             return rerun::perform(world, repository?, id, check, *force).await;
         }
         Task::Report(check) | Task::Progress(check) => {
+            results::spread_violation(world, check).await?;
             return report(world, repository?, id, task, check).await;
         }
         Task::Resume { push, job } => {

@@ -10,8 +10,9 @@ use mvm_text::listed;
 
 use crate::{
     Check, NOT_STARTED, Push, Status, TASK_KIND, Task, World,
-    keys::{is_rerun, job_key, name_of, ref_key},
-    task::{key, no_host_cause},
+    cancel::{BRANCH_DELETED, TAG_DELETED},
+    keys::{job_key, name_of, ref_key},
+    task::{key, no_host_cause, status_key},
 };
 
 /// How much a job says about its commit. A status shows the greatest.
@@ -49,11 +50,7 @@ pub(crate) async fn shown(
     own: &Check,
     is_shared: bool,
 ) -> Result<Option<(Check, Job)>, String> {
-    let mut checks = BTreeMap::new();
-    for task in world.find(Lookup::Concurrency(own.status_key())).await? {
-        let check = Task::of(&task.spec).and_then(Task::into_check);
-        checks.extend(check.map(|it| (it.job.clone(), it)));
-    }
+    let mut checks = checks(world, status_key(&own.push, &own.name)).await?;
     checks.retain(|_, it| is_shared || ref_key(&it.push) == ref_key(&own.push));
     checks.insert(own.job.clone(), own.clone());
     let (mut decided, mut ranked) = (BTreeSet::new(), Vec::new());
@@ -61,9 +58,8 @@ pub(crate) async fn shown(
         let Some(job) = world.get(&id).await? else {
             continue;
         };
-        let job = violation(world, &check.push, check.push_id(), &job)
-            .await?
-            .unwrap_or(job);
+        let failed = violation(world, &check.push, check.push_id(), &job).await?;
+        let job = failed.unwrap_or(job);
         let weight = Weight::of(&job, &check.push);
         let is_result = weight != Weight::Withdrawn;
         // A failure stands until the run that replaces it has a result.
@@ -84,31 +80,62 @@ pub(crate) async fn shown(
         .map(|(_, check, job)| (check, job)))
 }
 
-/// Returns an earlier run of a shard that may have found a violation. A later run tries other
-/// interleavings, so its success says nothing about that.
+/// Returns the jobs of a status, from all refs.
+async fn checks(world: &dyn World, status: String) -> Result<BTreeMap<JobId, Check>, String> {
+    let reports = world.find(Lookup::Concurrency(status)).await?.into_iter();
+    let checks = reports.filter_map(|it| Task::of(&it.spec)?.into_check());
+    Ok(checks.map(|it| (it.job.clone(), it)).collect())
+}
+
+/// Returns another run of a commit's shard that may have found a violation. Each run tries other
+/// interleavings, so a success says nothing about that. A fork's run counts only for that fork.
 pub(crate) async fn violation(
     world: &dyn World,
     push: &Push,
     push_id: &JobId,
     job: &Job,
 ) -> Result<Option<Job>, String> {
-    if !is_rerun(job) || job.spec.payload["shard"].is_null() {
+    if job.spec.payload["shard"].is_null() {
         return Ok(None);
     }
+    let name = name_of(job);
+    let mut others = checks(world, status_key(push, name)).await?;
+    others.retain(|_, it| !it.push.fork || ref_key(&it.push) == ref_key(push));
+    // A run may outlast its reports.
+    let own = world.runs(push, job_key(push_id, push, name)).await?;
+    for id in BTreeSet::from_iter(others.keys().chain(own.iter().map(|it| &it.id))) {
+        if *id != job.id && has_violation(world, id).await? {
+            return world.get(id).await;
+        }
+    }
+    Ok(None)
+}
+
+async fn has_violation(world: &dyn World, shard: &JobId) -> Result<bool, String> {
     let has_failed = |it: &Attempt| {
         it.started_at_ms.is_some()
             && it.outcome == Some(AttemptOutcome::Failed)
             && it.error.as_deref().is_none_or(may_be_violation)
     };
-    for run in world
-        .runs(push, job_key(push_id, push, name_of(job)))
-        .await?
+    Ok(world.attempts(shard).await?.iter().any(has_failed))
+}
+
+/// After a violation, withdraws the deployments that rely on other runs of that shard.
+pub(crate) async fn spread_violation(world: &dyn World, own: &Check) -> Result<(), String> {
+    if let Some(shard) = world.get(&own.job).await?.filter(|_| !own.push.fork)
+        && !shard.spec.payload["shard"].is_null()
+        && has_violation(world, &shard.id).await?
     {
-        if run.id != job.id && world.attempts(&run.id).await?.iter().any(has_failed) {
-            return Ok(Some(run));
+        for (id, check) in checks(world, status_key(&own.push, &own.name)).await? {
+            for job in world.undeployed(&check.push).await? {
+                if job.spec.dependencies.contains(&id) {
+                    let reason = format!("{NOT_STARTED}another run of {} failed", own.name);
+                    world.withdraw(job.id, reason).await?;
+                }
+            }
         }
     }
-    Ok(None)
+    Ok(())
 }
 
 /// Returns whether a job is a deployment that began, and whose worker has not reported its end.
@@ -175,6 +202,9 @@ pub(crate) async fn status_of(world: &dyn World, job: Option<&Job>) -> Result<St
                 )),
                 None => Status::Error(format!("{NOT_STARTED}{error}")),
             },
+            None if is_deployment(&job.spec) && [BRANCH_DELETED, TAG_DELETED].contains(&error) => {
+                Status::Withdrawn(format!("Cancelled: {error}"))
+            }
             None => Status::Cancelled,
         },
     })

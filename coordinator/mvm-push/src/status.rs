@@ -18,6 +18,8 @@ pub enum Status {
     Failed,
     /// A user or a newer push cancelled it.
     Cancelled,
+    /// It was cancelled, and the text says why.
+    Withdrawn(String),
     /// The job has no result, for this reason.
     Error(String),
 }

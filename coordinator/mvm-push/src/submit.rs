@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use mvm_queue_core::{Concurrency, DEPENDENCIES_MAX, DependencyFailure, Job, JobId, JobSpec};
+use mvm_queue_core::{
+    Concurrency, DEPENDENCIES_MAX, DependencyFailure, Job, JobId, JobSpec, JobState,
+};
 
 use crate::{
     Push, Task, World,
@@ -50,11 +52,19 @@ pub(crate) async fn submit_push(
         forced: None,
         current: Vec::new(),
     };
+    let mut obstacles = Vec::new();
     for job in &plan.jobs {
-        let obstacle = (!runs(job)).then(|| SUPERSEDED.to_owned());
-        submitter
-            .submit(job, job_key(task, push, &job.name), obstacle)
-            .await?;
+        obstacles.push(if runs(job) {
+            let behind = submitter.turns().behind(repository, job).await;
+            let behind = behind.inspect_err(|it| world.set_problem(repository, Some((task, it))));
+            behind?.map(|cause| format!("{NOT_STARTED}{cause}"))
+        } else {
+            Some(SUPERSEDED.to_owned())
+        });
+    }
+    for (job, obstacle) in plan.jobs.iter().zip(obstacles) {
+        let key = job_key(task, push, &job.name);
+        submitter.submit(job, key, obstacle).await?;
     }
     if let Some(path) = &repository.jobs_file
         && plan.has_file
@@ -205,20 +215,16 @@ impl Submitter<'_> {
 
     /// Returns the reason why a job must not start, although its needs may succeed.
     async fn obstacle(&self, job: &PlannedJob) -> Result<Option<String>, String> {
-        if !job.deployment {
+        let names = awaited_names(self.plan, job);
+        let needs = Vec::from_iter(self.current.iter().filter(|it| names.contains(name_of(it))));
+        // The queue cancels a job whose need is cancelled, so that it follows a rerun.
+        if !job.deployment && needs.iter().all(|it| it.state != JobState::Cancelled) {
             return self.turns().overtaken(job).await;
         }
-        let needs = awaited_names(self.plan, job);
-        for need in &self.current {
-            if needs.contains(name_of(need))
-                && violation(self.world, self.push, self.push_id, need)
-                    .await?
-                    .is_some()
-            {
-                return Ok(Some(format!(
-                    "an earlier run of {} failed; push a fix",
-                    name_of(need)
-                )));
+        for need in needs.into_iter().filter(|_| job.deployment) {
+            if let Some(run) = violation(self.world, self.push, self.push_id, need).await? {
+                let name = name_of(&run);
+                return Ok(Some(format!("an earlier run of {name} failed; push a fix")));
             }
         }
         Ok(None)

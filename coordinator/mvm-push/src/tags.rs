@@ -1,7 +1,7 @@
 //! The pushes of tags. A release cannot be undone, so the forge's list must confirm each, and each
 //! gets its jobs once.
 
-use mvm_queue_core::JobId;
+use mvm_queue_core::{Job, JobId, is_deployment};
 
 use crate::{
     Kind, Push, World,
@@ -9,9 +9,10 @@ use crate::{
     dispatch::{CONFIRMING_ATTEMPTS, abandon, plan, received},
     heads::{self, Head},
     holds,
-    keys::{Role, job_key},
+    keys::job_key,
     repository::{NO_COMMIT, Repository},
     submit::submit_push,
+    turns::BEHIND,
 };
 
 /// Performs a [`Task::Tag`](crate::Task::Tag), and returns the push's jobs.
@@ -113,10 +114,8 @@ pub(crate) async fn later_release(
             ..push.clone()
         };
         let runs = world.runs(&later, job_key(&task, &later, name)).await?;
-        if runs
-            .iter()
-            .any(|job| Role::of(&job.spec) == Role::Deployment)
-        {
+        let counts = |job: &Job| !job.error.as_ref().is_some_and(|it| it.contains(BEHIND));
+        if runs.iter().any(|it| is_deployment(&it.spec) && counts(it)) {
             return Ok(Some(later.branch));
         }
     }

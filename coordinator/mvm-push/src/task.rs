@@ -77,15 +77,11 @@ impl Check {
     pub(crate) fn push_id(&self) -> &JobId {
         self.push_id.as_ref().unwrap_or(&self.job)
     }
+}
 
-    /// Identifies the status, which the jobs of several branches may share.
-    pub(crate) fn status_key(&self) -> String {
-        key(&[
-            self.push.repository.identity(),
-            &self.push.revision,
-            &self.name,
-        ])
-    }
+/// Identifies a status, which the jobs of several refs may share.
+pub(crate) fn status_key(push: &Push, name: &str) -> String {
+    key(&[push.repository.identity(), &push.revision, name])
 }
 
 impl Task {
@@ -106,7 +102,7 @@ impl Task {
             | Self::Tag(_)
             | Self::Rerun { .. }
             | Self::Compare { .. } => (Some(key(&[self.push().repository.identity()])), 1),
-            Self::Report(check) | Self::Progress(check) => (Some(check.status_key()), 0),
+            Self::Report(it) | Self::Progress(it) => (Some(status_key(&it.push, &it.name)), 0),
             Self::Marker { .. } | Self::Resume { .. } => (None, 1),
         };
         JobSpec {

@@ -9,12 +9,16 @@ use mvm_queue_core::{Change, Concurrency, Job, JobId, JobSpec, Lookup, is_deploy
 use mvm_text::quoted;
 
 use crate::{
-    Push, TASK_KIND, Task, Turn, World,
+    Push, TASK_KIND, Task, Turn, World, deployed,
     keys::{Role, is_rerun, key_in, name_of, ref_key},
     plan::Plan,
-    repository::PlannedJob,
+    repository::{PlannedJob, Repository},
     task::key,
 };
+
+pub(crate) const BEHIND: &str = "its target is taken by the newer commit";
+/// The time for which an interrupted push keeps other refs from its named targets.
+const RESERVED_MS: i64 = 300_000;
 
 /// Identifies a target. Without a name, each branch is one, and all tags together are one.
 pub(crate) fn target_key(push: &Push, name: Option<&str>) -> String {
@@ -182,6 +186,52 @@ impl<'a> Turns<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Returns a reason if another ref has given the job's named target a descendant of the commit.
+    pub(crate) async fn behind(
+        self,
+        repository: &Repository,
+        job: &PlannedJob,
+    ) -> Result<Option<String>, String> {
+        if job.target.is_none() {
+            return Ok(None);
+        }
+        let (world, ours) = (self.world, &self.push.revision);
+        let newer = match self.latest(job).await? {
+            Some(it) if ref_key(&it) != ref_key(self.push) && it.revision != *ours => it.revision,
+            _ => return Ok(None),
+        };
+        let reason = format!("{BEHIND} {newer:.8}; to go back: mvm-ci job rerun --force");
+        match world.contains(repository, &newer, ours).await {
+            Ok(is_behind) => Ok(is_behind.then_some(reason)),
+            Err(_) if world.is_no_commit(repository, &newer).await => Ok(None),
+            Err(error) => Err(format!("could not compare with {newer}: {error}")),
+        }
+    }
+
+    /// Returns the push of the latest deployment at the job's named target that ran or may run.
+    async fn latest(self, job: &PlannedJob) -> Result<Option<Push>, String> {
+        let mut markers = self.world.search(Lookup::Concurrency(self.target(job)));
+        while let Some(marker) = markers.next().await? {
+            if let Some(Task::Marker { push, name, turn }) = Task::of(&marker.spec)
+                && let Some(turn) = turn.filter(|it| it.deployment == name)
+                && self.may_run(&turn.job).await?
+            {
+                // The jobs that test that deployment may still lack their turns.
+                if ref_key(&push) != ref_key(self.push)
+                    && self.world.now().0 < marker.created_at_ms.0 + RESERVED_MS
+                    && let Some(task) = self.world.get(&turn.push_id).await?
+                    && !task.state.is_finished()
+                {
+                    return Err(format!("waiting for job {} at the same target", task.id));
+                }
+                return Ok(Some(push));
+            }
+        }
+        let records = deployed(self.world, &self.push.repository).await?;
+        let record = records.into_iter().find(|it| it.target == job.target);
+        Ok(record.map(|it| it.last.push))
     }
 
     /// Returns false if a job has ended without running.

@@ -65,6 +65,7 @@ pub(super) fn request(
         Status::PassedWithoutArtifacts => ("success", "success", "Passed, but kept no artifacts"),
         Status::Failed => ("failure", "failed", "Failed"),
         Status::Cancelled => ("error", "canceled", "Cancelled"),
+        Status::Withdrawn(text) => ("error", "canceled", text.as_str()),
         Status::Error(reason) => ("error", "failed", reason.as_str()),
     };
     let description = String::from_iter(description.chars().take(DESCRIPTION_CHARACTERS_MAX));

@@ -109,8 +109,8 @@ impl<'a> Rerun<'a> {
                 quoted(&need.name)
             )));
         }
-        if today.is_some_and(|it| !it.deployment)
-            && let Some(cause) = self.overtaken(name).await?
+        if let Some(today) = today.filter(|it| !it.deployment)
+            && let Some(cause) = self.turns().overtaken(today).await?
         {
             return refuse(format!("{cause}, which it needs; run that again first"));
         }
@@ -151,9 +151,20 @@ impl<'a> Rerun<'a> {
             let is_named = planned.name == *name;
             let first_key = job_key(push_id, push, &planned.name);
             let follows = planned.all_needs(&self.plan.jobs).contains(name);
+            let awaited = submitter.awaited(planned);
             let key = match self.run_of(&planned.name) {
                 Some(run) if is_named && is_open => Some(rerun_key(push, &run.id)),
-                Some(run) if follows && is_outdated(run, planned, &submitter.awaited(planned)) => {
+                Some(run) if follows && is_outdated(run, planned, &awaited) => {
+                    Some(rerun_key(push, &run.id))
+                }
+                // A worker refuses a deployment whose inputs are incomplete.
+                Some(run)
+                    if follows
+                        && planned.deployment
+                        && run.state == JobState::Failed
+                        && !inputs(run).all(|id| awaited.contains(&id))
+                        && !self.world.was_started(&run.id).await? =>
+                {
                     Some(rerun_key(push, &run.id))
                 }
                 // Its artifacts would conflict with those of the job that replaces its input.
@@ -212,10 +223,7 @@ impl<'a> Rerun<'a> {
 
     /// Returns whether a finished job got the artifacts of a job that is no longer kept.
     async fn has_lost_input(&self, run: &Job) -> Result<bool, String> {
-        for input in MachineJob::parse(&run.spec.payload)
-            .unwrap_or_default()
-            .inputs
-        {
+        for input in inputs(run) {
             if self.world.get(&input).await?.is_none() {
                 return Ok(run.state.is_finished());
             }
@@ -272,22 +280,19 @@ impl<'a> Rerun<'a> {
                 .map(|later| format!("{name} was replaced by the later tag {}", quoted(later))),
             _ => None,
         };
-        match (cause, deployment) {
-            (None, Some(job)) => self.overtaken(job).await,
-            (cause, _) => Ok(cause),
-        }
+        let (None, Some(job)) = (&cause, deployment.and_then(|it| self.plan.job(it))) else {
+            return Ok(cause);
+        };
+        let behind = self.turns().behind(repository, job).await?;
+        Ok(self.turns().overtaken(job).await?.or(behind))
     }
 
-    async fn overtaken(&self, name: &str) -> Result<Option<String>, String> {
-        let turns = Turns {
+    fn turns(&self) -> Turns<'_> {
+        Turns {
             world: self.world,
             plan: &self.plan,
             push: &self.check.push,
             push_id: self.check.push_id(),
-        };
-        match self.plan.job(name) {
-            Some(job) => turns.overtaken(job).await,
-            None => Ok(None),
         }
     }
 
@@ -305,6 +310,11 @@ fn is_outdated(run: &Job, planned: &PlannedJob, awaited: &[JobId]) -> bool {
     !dependencies.is_empty()
         && !awaited.iter().all(|id| dependencies.contains(id))
         && (planned.always || is_waiting || failed_dependency(run).is_some())
+}
+
+fn inputs(run: &Job) -> impl Iterator<Item = JobId> {
+    let job = MachineJob::parse(&run.spec.payload).unwrap_or_default();
+    job.inputs.into_iter()
 }
 
 fn cannot_succeed(job: &Job) -> bool {

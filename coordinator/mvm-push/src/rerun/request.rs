@@ -4,7 +4,7 @@ use mvm_queue_core::{Job, JobId, JobSpec, JobState, Refusal, RequestId};
 
 use super::{RerunError, perform::Rerun};
 use crate::{
-    TASK_KIND, Task, World,
+    TASK_KIND, Task, World, is_unknown,
     keys::{Role, is_of_push},
     plan::plan,
     repository::Repository,
@@ -36,9 +36,10 @@ pub async fn rerun(
     let unknown = || RerunError::Queue(Refusal::UnknownJob { job: id.clone() });
     let job = world.get(id).await?.ok_or_else(unknown)?;
     if !job.state.is_finished() {
-        return Err(RerunError::Refused(format!(
-            "job {id} has not ended; wait for it, or cancel it"
-        )));
+        return Err(RerunError::Refused(match is_unknown(&job) {
+            true => format!("its outcome is unknown; once it has stopped: mvm-ci job release {id}"),
+            false => format!("job {id} has not ended; wait for it, or cancel it"),
+        }));
     }
     let Some(mut check) = world.check_of(id).await? else {
         return Err(RerunError::Refused(match job.spec.kind == TASK_KIND {

@@ -4,7 +4,7 @@
 use super::{
     files::{SECRET, all_needs, is_granted},
     forge::is_tag,
-    state::{STALL_MS, State},
+    state::{LEASE_MS, STALL_MS, State},
     truth::{Origin, Stage, Work},
 };
 
@@ -62,17 +62,48 @@ pub(super) fn deployment(state: &State, work: &Work) -> Result<(), String> {
     }
     for need in all_needs(state.forge.file(work.commit), &work.name) {
         let runs = || state.truth.runs(work, &need);
+        // A later violation races with the start.
+        let is_known = |it: &Work| {
+            state
+                .job(&it.push)
+                .updated_at_ms
+                .max(state.job(&it.id).updated_at_ms)
+                < state.job(&work.push).created_at_ms
+        };
         if runs().last().is_none_or(|it| it.stage != Stage::Passed)
             || runs().any(Work::is_violation)
+            || state.truth.violations(work, &need).any(is_known)
         {
             return Err(format!("need: {work} runs although {need} did not pass"));
         }
     }
     has_moved(state, work)?;
+    follows_ancestry(state, work)?;
     match work.origin {
         Origin::Event => follows_its_ref(state, work),
         Origin::Rerun => follows_its_ref(state, work).and(follows_other_refs(state, work)),
         Origin::ForcedRerun => Ok(()),
+    }
+}
+
+/// Only `--force` takes a named target back from another ref's newer commit.
+fn follows_ancestry(state: &State, work: &Work) -> Result<(), String> {
+    let (target, submitted) = (work.definition.target, state.job(&work.id).created_at_ms.0);
+    let latest = state.truth.jobs.values().rfind(|it| {
+        let job = state.job(&it.id);
+        // The task may have seen it waiting.
+        let has_waited = job
+            .finished_at_ms
+            .is_none_or(|end| end != job.created_at_ms && end.0 + LEASE_MS > submitted);
+        it.id < work.id
+            && it.definition.target == target
+            && (it.stage != Stage::Unstarted || has_waited)
+    });
+    match latest.filter(|it| it.stage != Stage::Unstarted && work.is_behind(it, &state.forge)) {
+        Some(newer) if work.origin != Origin::ForcedRerun => {
+            Err(format!("back: {work} replaces its descendant {newer}"))
+        }
+        _ => Ok(()),
     }
 }
 

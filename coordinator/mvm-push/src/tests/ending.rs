@@ -67,6 +67,9 @@ fn is_true(state: &State, status: &Status, mut runs: Vec<&Work>) -> bool {
     let all_passed = latest
         .values()
         .all(|it| it.stage == Stage::Passed && !has_failed(it));
+    let is_violated = runs
+        .iter()
+        .any(|it| state.truth.violations(it, &it.name).next().is_some());
     runs.retain(|it| has_result(it));
     let mut results = BTreeMap::from_iter(runs.iter().map(|it| (&it.reference, *it)));
     match status {
@@ -76,8 +79,8 @@ fn is_true(state: &State, status: &Status, mut runs: Vec<&Work>) -> bool {
             }
             !results.is_empty() && results.values().all(|it| !has_failed(it) && !is_dead(it))
         }
-        Status::Failed => !all_passed && runs.iter().any(|it| has_failed(it)),
-        Status::Error(_) | Status::Cancelled => !all_passed,
+        Status::Failed => is_violated || (!all_passed && runs.iter().any(|it| has_failed(it))),
+        Status::Error(_) | Status::Cancelled | Status::Withdrawn(_) => !all_passed,
         Status::Queued | Status::Waiting(_) | Status::Running | Status::PassedWithoutArtifacts => {
             false
         }
@@ -107,6 +110,11 @@ fn is_deployed(state: &State, reference: &str, job: &Definition) -> bool {
         is_concerned
             && (it.is_skipped
                 || is_refused
+                || truth.violations(it, &it.name).next().is_some()
+                || truth
+                    .jobs
+                    .values()
+                    .any(|other| other.id < it.id && it.is_behind(other, &state.forge))
                 || it.stage == Stage::Failed
                 || state.job(&it.id).state == JobState::Dead)
     });

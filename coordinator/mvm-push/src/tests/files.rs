@@ -58,6 +58,13 @@ pub(super) const SHARDED: File = &[
     },
     deployment("deploy", "live", &["hunt"]),
 ];
+pub(super) const BUILT: File = &[
+    Definition {
+        keys: "artifacts = ['out']",
+        ..job("build", &[])
+    },
+    deployment("deploy", "live", &["build"]),
+];
 pub(super) const ALL: &[File] = &[
     PLAIN,
     RENAMED,

@@ -42,6 +42,8 @@ pub(super) enum Fate {
     Passes,
     Fails,
     Slow,
+    /// The worker finds its inputs incomplete.
+    Refused,
     /// The worker is lost before the start.
     Unstarted,
     /// The worker is cut off for longer than its lease, and then reports.

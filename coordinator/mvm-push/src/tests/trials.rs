@@ -1,9 +1,9 @@
 //! Known cases, step by step and without drawn faults. The invariants are checked here too.
 
-use mvm_queue_core::JobId;
+use mvm_queue_core::{JobId, RequestId};
 
 use super::{
-    files::{CHAIN, File, NAMED, NAMED_CHAIN, PLAIN, RENAMED, SHARDED, TIME_LIMIT_MS},
+    files::{BUILT, CHAIN, File, NAMED, NAMED_CHAIN, PLAIN, RENAMED, SHARDED, TIME_LIMIT_MS},
     forge::{Commit, NONE, Request, event},
     run::{BASE, Run},
     state::{Fate, State},
@@ -271,4 +271,124 @@ fn a_smoke_test_is_not_repeated_once_its_deployment_has_another_target() {
     run.pass(MINUTE_MS);
     run.retry(run.id(old, "smoke"));
     run.ends_with(&[old, new, new]);
+}
+
+#[test]
+fn only_force_takes_a_named_target_back_from_another_ref() {
+    for reference in ["v1", "release/2"] {
+        let mut run = cluster("gitea");
+        let old = run.state.get().forge.commit(BASE, NAMED);
+        let new = run.push("v2", old, NAMED);
+        run.pass(MOMENT_MS);
+        run.outage(Request::Compare, MINUTE_MS);
+        run.set(reference, old);
+        run.pass(MINUTE_MS / 2);
+        assert!(
+            run.state
+                .get()
+                .truth
+                .jobs
+                .values()
+                .all(|it| it.commit == new)
+        );
+        run.ends_with(&[new]);
+        run.shows(old, "deploy", &format!("newer commit {new:08}"));
+        run.rerun(run.id(old, "deploy"), false);
+        run.ends_with(&[new]);
+        run.rerun(run.id(new, "deploy"), false);
+        run.ends_with(&[new, new]);
+        run.rerun(run.id(old, "deploy"), true);
+        run.ends_with(&[new, new, old]);
+    }
+}
+
+#[test]
+fn a_violation_counts_for_other_refs_unless_it_is_a_forks() {
+    for (first, second) in [
+        ("main", "v2"),
+        ("release/dev/try", "main"),
+        ("pull/1", "main"),
+    ] {
+        let mut run = cluster("gitea");
+        let commit = run.push(first, BASE, SHARDED);
+        run.state
+            .get()
+            .fates
+            .insert((commit, "hunt (1/2)".into()), Fate::Fails);
+        run.pass(MINUTE_MS);
+        run.set(second, commit);
+        run.ends_with((first == "pull/1").then_some(commit).as_slice());
+    }
+}
+
+#[test]
+fn a_violation_withdraws_another_refs_waiting_deployment() {
+    let mut run = cluster("gitea");
+    let commit = run.push_with(SHARDED, "hunt (1/2)", Fate::Slow);
+    run.state
+        .get()
+        .fates
+        .insert((commit, "hunt (1/2)".into()), Fate::Fails);
+    run.set("v2", commit);
+    run.ends_with(&[]);
+}
+
+#[test]
+fn a_deployments_status_names_a_deletion() {
+    let mut run = cluster("gitea");
+    let commit = run.push_with(PLAIN, "test", Fate::Slow);
+    run.set("main", NONE);
+    run.ends_with(&[]);
+    let text = "Cancelled: the branch was deleted".into();
+    assert_eq!(run.status(commit, "deploy"), Status::Withdrawn(text));
+    assert_eq!(run.status(commit, "test"), Status::Cancelled);
+}
+
+#[test]
+fn a_rerun_of_an_unknown_outcome_advises_a_release() {
+    let mut run = cluster("gitea");
+    let commit = run.push_with(PLAIN, "deploy", Fate::Vanishes);
+    run.pass(TIME_LIMIT_MS / 2);
+    let (job, request) = (run.id(commit, "deploy"), RequestId("again".into()));
+    run.on_node(0, async move |node| {
+        let answer = crate::rerun(&node, &node.repositories, &job, &request, false).await;
+        assert!(format!("{answer:?}").contains("job release"));
+    });
+    run.ends_with(&[commit]);
+}
+
+#[test]
+fn a_failed_deployment_follows_its_input_only_if_it_had_not_begun() {
+    for fate in [Fate::Refused, Fate::Fails] {
+        let mut run = cluster("gitea");
+        let commit = run.push_with(BUILT, "deploy", fate);
+        run.pass(MINUTE_MS);
+        assert_eq!(run.deployed().is_empty(), fate == Fate::Refused);
+        run.rerun(run.id(commit, "build"), false);
+        run.ends_with(&[commit]);
+    }
+}
+
+#[test]
+fn an_interrupted_push_keeps_its_target_for_its_smoke_test() {
+    let mut run = cluster("gitea");
+    let first = run.push("main", BASE, NAMED_CHAIN);
+    while run
+        .state
+        .get()
+        .truth
+        .jobs
+        .values()
+        .all(|it| it.name != "staging")
+    {
+        run.pass(1);
+    }
+    run.state.get().faults.store = 1_000;
+    run.pass(50);
+    run.state.get().faults.store = 0;
+    let second = run.push("release/1", BASE, NAMED_CHAIN);
+    assert_eq!(run.finish(), Ok(()));
+    for commit in [first, second] {
+        assert_eq!(run.status(commit, "production"), Status::Passed);
+    }
 }

@@ -6,7 +6,7 @@ use mvm_queue_core::JobId;
 
 use super::{
     files::Definition,
-    forge::{Commit, is_tag},
+    forge::{Commit, Forge, is_fork, is_tag},
 };
 
 #[derive(Default)]
@@ -69,6 +69,20 @@ impl Truth {
         self.deployments.iter().map(|id| &self.jobs[id])
     }
 
+    /// Returns the runs of a shard whose violations count for the commit and the ref of `work`.
+    pub(super) fn violations<'a>(
+        &'a self,
+        work: &'a Work,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a Work> {
+        self.jobs.values().filter(move |it| {
+            it.is_violation()
+                && it.commit == work.commit
+                && it.name == name
+                && (!is_fork(&it.reference) || it.reference == work.reference)
+        })
+    }
+
     /// Returns the runs of a job in the push of `work`, up to the submission of that.
     pub(super) fn runs<'a>(
         &'a self,
@@ -103,6 +117,14 @@ impl Work {
         let are_unnamed = self.definition.target.or(other.definition.target).is_none();
         self.shares_place(other)
             || (are_unnamed && self.sequence() == other.sequence() && self.push != other.push)
+    }
+
+    pub(super) fn is_behind(&self, other: &Self, forge: &Forge) -> bool {
+        self.definition.target.is_some()
+            && self.definition.target == other.definition.target
+            && self.reference != other.reference
+            && self.commit != other.commit
+            && forge.contains(other.commit, self.commit)
     }
 
     pub(super) fn is_violation(&self) -> bool {

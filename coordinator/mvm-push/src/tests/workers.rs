@@ -12,6 +12,10 @@ use super::{
 pub(super) async fn attempt(state: Shared, claim: RawClaim) {
     let (fate, millis) = state.with(|it| (fate(it, &claim), it.rng.i64(10..6_000)));
     state.sleep(millis / 10).await;
+    if fate == Fate::Refused {
+        let (job, token, report) = (claim.job, claim.token, Report::failed("incomplete", true));
+        return drop(state.get().apply(Change::Finish { job, token, report }));
+    }
     if fate == Fate::Unstarted || !state.with(|it| start(it, &claim)) {
         return;
     }
@@ -19,7 +23,7 @@ pub(super) async fn attempt(state: Shared, claim: RawClaim) {
         Fate::Slow => &[LEASE_MS / 2; 3],
         Fate::Returns => &[2 * LEASE_MS],
         Fate::Vanishes => &[TIME_LIMIT_MS],
-        Fate::Passes | Fate::Fails | Fate::Unstarted => &[millis],
+        Fate::Passes | Fate::Fails | Fate::Unstarted | Fate::Refused => &[millis],
     };
     let mut report = match fate {
         Fate::Fails => Report::failed("exit code 1", false),
