@@ -5,7 +5,7 @@ use mvm_queue_core::{Change, JobId, JobState, Refusal, UnixMillis};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::{Push, Turn, World, results::is_unknown, task::key, turns::target_key};
+use crate::{Push, Turn, World, keys::target_key, results::is_unknown, task::key};
 
 /// A named target, or one job of a target without a name.
 #[derive(Debug, Deserialize, Serialize)]

@@ -24,6 +24,16 @@ pub(crate) fn ref_key(push: &Push) -> String {
     key(&[push.repository.identity(), &push.branch, &class])
 }
 
+/// Identifies a target. Without a name, each branch is one, and all tags together are one.
+pub(crate) fn target_key(push: &Push, name: Option<&str>) -> String {
+    let repository = push.repository.identity();
+    match name {
+        Some(name) => key(&["target", repository, name]),
+        None if push.tag => key(&["target of tags", repository]),
+        None => key(&["target of a branch", &ref_key(push)]),
+    }
+}
+
 /// Returns the idempotency key of a job's first run.
 pub(crate) fn job_key(push_id: &JobId, push: &Push, name: &str) -> String {
     format!("{}:{}", ref_key(push), key(&[&push_id.0, name]))

@@ -1,5 +1,5 @@
-//! Keeps a commit's status in step with its job. A report posts the state that the job has now, so a
-//! late one is never out of date.
+//! Keeps a commit's status in step with its job. A report posts the state that the job has
+//! now, so a late one is never out of date.
 
 use std::time::Duration;
 

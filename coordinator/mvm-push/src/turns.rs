@@ -10,7 +10,7 @@ use mvm_text::quoted;
 
 use crate::{
     Push, TASK_KIND, Task, Turn, World, deployed,
-    keys::{Role, is_rerun, key_in, name_of, ref_key},
+    keys::{Role, is_rerun, key_in, name_of, ref_key, target_key},
     plan::Plan,
     repository::{PlannedJob, Repository},
     task::key,
@@ -19,16 +19,6 @@ use crate::{
 pub(crate) const BEHIND: &str = "its target is taken by the newer commit";
 /// The time for which an interrupted push keeps other refs from its named targets.
 const RESERVED_MS: i64 = 300_000;
-
-/// Identifies a target. Without a name, each branch is one, and all tags together are one.
-pub(crate) fn target_key(push: &Push, name: Option<&str>) -> String {
-    let repository = push.repository.identity();
-    match name {
-        Some(name) => key(&["target", repository, name]),
-        None if push.tag => key(&["target of tags", repository]),
-        None => key(&["target of a branch", &ref_key(push)]),
-    }
-}
 
 /// The targets, as the jobs of one push see them.
 #[derive(Clone, Copy)]
@@ -266,7 +256,7 @@ fn cause(job: &JobId, deployment: &str) -> String {
     format!("{job} {deployment}")
 }
 
-/// Returns the reruns among some jobs of a ref, except for the deployments that nobody has forced.
+/// Returns the reruns among some jobs of a ref, except for unforced deployments.
 pub(crate) async fn deliberate(
     world: &dyn World,
     push: &Push,

@@ -388,7 +388,7 @@ fn secret(key: &str, file: &Path, read: ReadSecret<'_>) -> Result<String, String
     read(file).map_err(|error| format!("could not read the file that {key} names: {error}"))
 }
 
-/// Returns whether a text is a SHA-1 commit id.
+/// Returns whether a string is a SHA-1 commit id.
 pub fn is_commit(text: &str) -> bool {
     text.len() == NO_COMMIT.len() && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }

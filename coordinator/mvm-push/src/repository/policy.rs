@@ -445,7 +445,7 @@ impl Grant {
 }
 
 impl Permit {
-    /// Returns the terms of any job of a file. It gets KVM only if it asks, whatever its host offers.
+    /// Returns the terms of a file's job. It gets KVM only if it asks, whatever its host offers.
     pub(super) fn for_file(job: &JobSettings) -> Self {
         Self {
             nested_virtualization: job.nested_virtualization.or(Some(false)),

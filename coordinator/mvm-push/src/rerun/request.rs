@@ -80,7 +80,7 @@ pub async fn retry(
         |job: &Job| is_of_push(job) && job.spec.kind != TASK_KIND && job.state.is_finished();
     match world.get(id).await?.filter(concerns_us) {
         Some(job) if !stays_in_place(world, repositories, &job).await? => {
-            // The old job stays failed, and a script that retries such jobs must not deploy each time.
+            // The old job stays failed, and a script that retries it must not deploy each time.
             if let Some(check) = world.check_of(id).await?
                 && world
                     .replacement(&check.push, id)

@@ -21,7 +21,7 @@ pub(super) struct Truth {
 /// How far the cluster has got with a webhook.
 pub(super) struct Notice {
     pub(super) task: JobId,
-    /// Whether it was answered without a failure of the store.
+    /// Whether the node accepted it without a failure of the store.
     pub(super) is_answered: bool,
 }
 
