@@ -15,7 +15,9 @@ use mvm_node_core::{
     Reload,
     config::{Config, Settings, Sources},
 };
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use rustix::process::{
+    Pid, Signal, WaitOptions, kill_process, set_parent_process_death_signal, waitpid,
+};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -266,6 +268,11 @@ impl Cluster {
     /// Freezes the node, so that its connections stay open and nobody answers.
     pub(crate) fn pause(&mut self, id: usize) {
         self.signal(id, Signal::STOP);
+        // Its threads keep running until one of them has taken the signal.
+        let pid = self.nodes[id - 1].process.as_ref().map(Pid::from_child);
+        if !self.nodes[id - 1].paused {
+            waitpid(pid, WaitOptions::UNTRACED).unwrap();
+        }
         self.nodes[id - 1].paused = true;
     }
 

@@ -169,6 +169,8 @@ pub(crate) fn program() -> PathBuf {
         return "gitea".into();
     }
     let prefix = Path::new(env!("CARGO_TARGET_TMPDIR")).join("gitea");
+    let lock = std::fs::File::create(prefix.with_extension("lock")).unwrap();
+    lock.lock().unwrap();
     if !prefix.join("bin/gitea").exists() {
         succeed(
             Command::new("micromamba")
