@@ -5,6 +5,7 @@
 
 use mvm_queue_core::{
     Change, DEPENDENCIES_MAX, Expiry, Job, JobId, JobSpec, JobState, Lookup, Refusal, Report,
+    is_deployment,
 };
 
 use crate::{
@@ -25,6 +26,12 @@ pub const DRILL: &str = "drill";
 
 pub(crate) fn is_restored(job: &Job) -> bool {
     job.paused.as_deref() == Some(RESTORED)
+}
+
+/// Returns whether the leader must not end a cancelled job whose grace period is over. A worker
+/// that is cut off may still deploy, so only its report, the time limit or a [`release`] counts.
+pub fn outlasts_grace(job: &Job) -> bool {
+    job.state == JobState::InProgress && is_deployment(&job.spec)
 }
 
 /// Holds each waiting deployment of the ref that is in doubt.

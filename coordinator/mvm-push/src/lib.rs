@@ -53,7 +53,7 @@ pub use self::{
     accept::accept,
     deployed::{Deployed, Deployment, deployed},
     heads::suspend_tags,
-    holds::{DRILL, RESTORED, release, show_restored},
+    holds::{DRILL, RESTORED, outlasts_grace, release, show_restored},
     keys::is_of_push,
     overview::{PushJobs, push_of, recent_pushes},
     perform::perform,

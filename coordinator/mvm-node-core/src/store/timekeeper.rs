@@ -8,8 +8,8 @@ use std::{
 };
 
 use mvm_queue_core::{
-    Answer, Change, Command, Effect, Expiry, Keeper, KeeperConfig, KeeperFact, Query, RequestId,
-    Retention, sql::Part,
+    Answer, Change, Command, Effect, Expiry, Job, Keeper, KeeperConfig, KeeperFact, Query,
+    RequestId, Retention, sql::Part,
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -125,8 +125,8 @@ impl Timekeeper {
         }
     }
 
-    /// Whether a change would end a cancelled attempt within its extra time. The keeper knows no
-    /// payloads, and repeats the change. The attempt's lease and time limit still hold.
+    /// Whether a change would end a cancelled deployment, or an attempt within its extra time. The
+    /// keeper knows no payloads, and repeats the change. The lease and the time limit still hold.
     async fn is_premature(&mut self, local: &LocalRaft, change: &Change) -> bool {
         let Change::Expire {
             job,
@@ -137,7 +137,13 @@ impl Timekeeper {
             return false;
         };
         let extra_time = match local.query(&Query::Job { job: job.clone() }).await {
-            Ok(Answer::Job { job: Some(job) }) => cancellation::extra_time(&job.spec),
+            Ok(Answer::Job { job: Some(job) }) => {
+                let extra_time = cancellation::extra_time(&job.spec);
+                if mvm_push::outlasts_grace(&Job::from(*job)) {
+                    return true;
+                }
+                extra_time
+            }
             Ok(_) => return false,
             Err(_) => return true,
         };

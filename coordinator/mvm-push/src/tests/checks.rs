@@ -164,7 +164,10 @@ fn follows_other_refs(state: &State, work: &Work) -> Result<(), String> {
 
 /// Checks a job whose command has ended.
 pub(super) fn end(state: &State, work: &Work) -> Result<(), String> {
-    if work.definition.place.is_some() && state.job(&work.id).cancel_requested && !work.is_released
+    if work.definition.place.is_some()
+        && state.job(&work.id).cancel_requested
+        && !work.is_released
+        && !work.is_skipped
     {
         return Err(format!("interrupted: {work} was cancelled after its start"));
     }

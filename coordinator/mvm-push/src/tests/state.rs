@@ -10,8 +10,8 @@ use std::{
 
 use fastrand::Rng;
 use mvm_queue_core::{
-    Answer, Change, Command, Effect, Job, JobId, Keeper, KeeperConfig, Outcome, Query, Queue,
-    RequestId, UnixMillis,
+    Answer, Change, Command, Effect, Expiry, Job, JobId, Keeper, KeeperConfig, Outcome, Query,
+    Queue, RequestId, UnixMillis,
 };
 
 use super::{
@@ -162,6 +162,12 @@ impl State {
             .keeper
             .poll(now, wall, &mut |_| unreachable!("no schedules"))
         {
+            if let Change::Expire { job, cause, .. } = &change
+                && *cause == Expiry::Cancel
+                && crate::outlasts_grace(self.job(job))
+            {
+                continue;
+            }
             let _ = self.apply(change);
         }
         self.keeper

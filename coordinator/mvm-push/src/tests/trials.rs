@@ -1,6 +1,6 @@
 //! Known cases, step by step and without drawn faults. The invariants are checked here too.
 
-use mvm_queue_core::{JobId, RequestId};
+use mvm_queue_core::{Change, JobId, RequestId};
 
 use super::{
     files::{BUILT, CHAIN, File, NAMED, NAMED_CHAIN, PLAIN, RENAMED, SHARDED, TIME_LIMIT_MS},
@@ -196,10 +196,17 @@ fn a_deployment_outlasts_an_outage_and_a_loss_before_its_start() {
 
 #[test]
 fn an_unknown_outcome_holds_its_target_until_its_limit_or_a_release() {
-    for is_released in [false, true] {
+    for (is_cancelled, is_released) in [(false, false), (false, true), (true, false), (true, true)]
+    {
         let mut run = cluster("github");
         let old = run.push_with(PLAIN, "deploy", Fate::Vanishes);
         let new = run.push("main", old, RENAMED);
+        run.pass(TIME_LIMIT_MS / 4);
+        if is_cancelled {
+            let (job, state) = (run.id(old, "deploy"), &mut *run.state.get());
+            state.truth.work(&job).is_skipped = true;
+            state.apply(Change::Cancel { job, reason: None }).unwrap();
+        }
         run.pass(TIME_LIMIT_MS / 2);
         if is_released {
             run.release(run.id(old, "deploy"));
