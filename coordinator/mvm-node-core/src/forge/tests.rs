@@ -415,6 +415,27 @@ fn another_project_of_a_group_is_no_rename() {
 }
 
 #[test]
+fn gitlabs_test_delivery_moves_no_ref() {
+    let [old, middle, new] = ["a", "b", "c"].map(|digit| digit.repeat(40));
+    let before = |name: &str, commits: &[&String]| {
+        let commits = Vec::from_iter(commits.iter().map(|id| json!({ "id": id })));
+        let fields = json!({
+            "ref": name, "before": old, "after": new, "checkout_sha": new, "commits": commits,
+        });
+        let delivery = deliver("gitlab", "Push Hook", "hush", &body("gitlab", fields));
+        delivery.map(|(it, _)| it.task.push().before.clone().unwrap())
+    };
+    let sample = [&new, &middle, &old];
+    assert_eq!(before("refs/heads/main", &[&middle, &new]).unwrap(), old);
+    assert_eq!(before("refs/heads/main", &sample).unwrap(), new);
+    assert_eq!(before("refs/tags/v1", &[&new]).unwrap(), old);
+    assert!(matches!(
+        before("refs/tags/v1", &sample),
+        Err(NoJobs::Ignored(_))
+    ));
+}
+
+#[test]
 fn a_tag_has_its_own_task_with_the_commit_and_its_first_line() {
     let id = "a".repeat(40);
     let commit = json!({ "id": id, "message": "ü".repeat(300) + "\r\nmore", "author": { "name": "Ann\nB" } });

@@ -125,17 +125,31 @@ fn ref_push(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> 
             .or_else(|_| commit(payload, "/head_commit/id"))
             .unwrap_or(revision);
     }
+    let before = match (is_gitlab_test(payload), kind) {
+        (true, Kind::Tag) => return Err(NoJobs::Ignored("a test delivery releases no tag")),
+        // As in Gitea's test delivery, this says that the branch has not moved.
+        (true, Kind::Branch) => Some(revision.clone()),
+        (false, _) => commit(payload, "/before").ok(),
+    };
     // GitLab has only the list.
     let mut commits = payload["commits"].as_array().into_iter().flatten();
     let head = commits
         .find(|it| it["id"] == revision)
         .unwrap_or(&payload["head_commit"]);
     Ok(task_of(Push {
-        before: commit(payload, "/before").ok(),
+        before,
         forced: payload["forced"].as_bool(),
         tag: kind == Kind::Tag,
         ..push_to(repository, name, revision)?.with_commit(head)
     }))
+}
+
+/// GitLab's test delivery lists the default branch's latest commits, from `after` back to `before`.
+/// A push lists only what `before` lacks. No other forge sends `checkout_sha`.
+fn is_gitlab_test(payload: &Value) -> bool {
+    let commits = || payload["commits"].as_array().into_iter().flatten();
+    let lists = |key| text(payload, key).is_ok_and(|id| commits().any(|it| it["id"] == id));
+    payload.get("checkout_sha").is_some() && lists("/before") && lists("/after")
 }
 
 /// Gitea sends only this event for a deleted branch.
