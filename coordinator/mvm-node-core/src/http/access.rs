@@ -83,7 +83,7 @@ async fn as_identity<S: Store>(
 ) -> Result<Request, Problem> {
     let path = request.extensions().get::<MatchedPath>();
     let path = path.map_or("", MatchedPath::as_str);
-    if identity.labels.is_some()
+    if !identity.may(Scope::Admin)
         && path.contains("{id}")
         && needed(request.method(), path) == Some(Scope::Worker)
     {

@@ -207,12 +207,19 @@ pub(super) async fn take<S: Store>(
     let effect = propose(app, &request, change).await;
     app.invitations.remove(&worker);
     match effect? {
-        Effect::Claimed { claims } => Ok((
-            older_workers::start_deployments(app, headers, claims).await?,
-            request,
-        )),
+        Effect::Claimed { claims } => Ok((hand_over(app, headers, claims).await?, request)),
         other => Err(mismatch(&other)),
     }
+}
+
+/// Returns the claims that leave the node.
+async fn hand_over<S: Store>(
+    app: &App<S>,
+    headers: &HeaderMap,
+    claims: Vec<RawClaim>,
+) -> Result<Vec<RawClaim>, Problem> {
+    let claims = labels::withhold_secrets(app, claims).await;
+    older_workers::start_deployments(app, headers, claims).await
 }
 
 async fn claim_change<S: Store>(
@@ -505,7 +512,7 @@ pub(super) async fn finish_and_claim<S: Store>(
             Ok(Effect::Claimed { claims }),
         ] => {
             let (state, claims) = (*state, std::mem::take(claims));
-            let claims = older_workers::start_deployments(&app, &headers, claims).await?;
+            let claims = hand_over(&app, &headers, claims).await?;
             let response = leased(claims, |claims| FinishedAndClaimed { id, state, claims });
             Ok(of_request(Sorted(response), &request))
         }
@@ -620,6 +627,24 @@ mod tests {
                 labels.len()
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_queued_job_fails_before_its_secrets_reach_an_untrusted_worker() {
+        let store = Arc::new(MemoryStore::new());
+        let app = App::on_host(store, 1, "secret", Guard::default(), host_of_pushes());
+        let spec = json!({
+            "kind": "machine", "payload": {"secret_environment": {"KEY": "hush"}},
+            "idempotency_key": "mvm-ci.push:d", "labels": ["untrusted"],
+        });
+        let (jobs, spec) = (app.jobs(), serde_json::from_value(spec).unwrap());
+        let (job, _) = jobs.world().submit(spec).await.unwrap();
+        let offer = json!({"worker": "w", "labels": ["untrusted"]});
+        let offer = serde_json::from_value(offer).unwrap();
+        let (claims, _) = take(&app, None, &HeaderMap::new(), offer).await.unwrap();
+        let job = jobs.world().get(&job).await.unwrap().unwrap();
+        assert_eq!((claims.len(), job.state), (0, JobState::Failed));
+        assert!(job.error.unwrap().contains("required_labels"));
     }
 
     #[test]

@@ -7,7 +7,9 @@ use mvm_node_core::{
     auth::{NewGrant, Scope, Token, Tokens, append_entry},
     http::{Guard, RateLimiter, STREAMS_MAX},
 };
-use mvm_queue_core::LANES_MAX;
+use mvm_queue_core::{
+    Change, Command, JobId, JobSpec, LANES_MAX, PUSH_KIND, RequestId, UnixMillis,
+};
 use serde_json::json;
 
 use super::{
@@ -124,4 +126,31 @@ fn tokens() -> (Tokens, [String; 2]) {
         format!("Bearer {}", token.expose())
     });
     (Tokens::open(&file).unwrap(), bearers)
+}
+
+#[tokio::test]
+async fn no_worker_reports_on_a_task_of_the_nodes() {
+    let (tokens, [_, worker]) = tokens();
+    let guard = Guard {
+        tokens: Some(Arc::new(tokens)),
+        rate: None,
+    };
+    let node = Node::guarded(guard, json!(null));
+    let mut spec = Box::new(JobSpec::new(PUSH_KIND, json!({})));
+    spec.labels.insert(PUSH_KIND.into());
+    node.store.apply(&Command {
+        request: RequestId("submit".into()),
+        at: UnixMillis(1),
+        change: Change::Submit {
+            job: JobId("t".into()),
+            submitted_on: 7,
+            spec,
+            tick: None,
+        },
+    });
+    for path in ["/api/v1/jobs/t/finish", "/queue/status/t"] {
+        let request = Request::post(path).header("authorization", &worker);
+        let reply = node.send(request.body(Body::empty()).unwrap()).await;
+        assert_eq!(reply.status, 403, "{path}");
+    }
 }

@@ -28,7 +28,8 @@ use std::{
 };
 
 use mvm_job_core::{Machines, RepositoryUrl, Source};
-use mvm_text::quoted;
+use mvm_queue_core::{JobSpec, RawJobSpec, is_reserved_key};
+use mvm_text::{listed, quoted};
 use serde::Deserialize;
 use url::Url;
 
@@ -369,6 +370,39 @@ pub fn confinement(
         repositories.iter().flat_map(|it| &it.policy.untrusted),
         labels,
     )
+}
+
+/// Checks the secrets of a push's job as a worker claims it. An earlier release or configuration
+/// may have planned it.
+///
+/// # Errors
+///
+/// If its labels take it to workers for untrusted jobs, and their refs lack one of its secrets.
+pub fn check_handover(
+    repositories: &[Repository],
+    job: &RawJobSpec,
+    read: ReadSecret<'_>,
+) -> Result<(), String> {
+    let is_of_push = job.idempotency_key.as_deref().is_some_and(is_reserved_key);
+    let pools = BTreeSet::from_iter(repositories.iter().flat_map(|it| &it.policy.untrusted));
+    for pool in pools
+        .iter()
+        .filter(|it| is_of_push && it.labels.is_subset(&job.labels))
+    {
+        let payload = JobSpec::from(job.clone()).payload;
+        let mut secrets = payload["secret_environment"]
+            .as_object()
+            .into_iter()
+            .flatten();
+        let granted = || pool.secrets.iter().filter_map(|file| read(file).ok());
+        if !secrets.all(|(_, value)| granted().any(|it| *value == it)) {
+            return Err(format!(
+                "workers with {} may not get this job's secrets; give its ref other required_labels, and run it again",
+                listed(&pool.labels)
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether one of the hosts may run a job. While no host is known, a job without labels

@@ -102,8 +102,12 @@ impl Policy {
         all: &[RepositorySettings],
     ) -> Result<Self, String> {
         let valid = all.iter().filter_map(|it| Self::alone(it).ok());
+        let mut pools = valid.clone().flat_map(|it| it.pools());
+        let has_secrets = pools.any(|(_, it)| !it.secrets.is_empty());
         Ok(Self {
-            untrusted: valid.flat_map(|it| it.untrusted_pools()).collect(),
+            untrusted: valid
+                .flat_map(|it| it.untrusted_pools(has_secrets))
+                .collect(),
             ..Self::alone(settings)?
         })
     }
@@ -183,21 +187,12 @@ impl Policy {
                 }));
             }
         }
-        for pool in self.untrusted_pools() {
+        let own = BTreeSet::from_iter(self.untrusted_pools(true));
+        for pool in own.intersection(&self.untrusted) {
             found.insert(format!("workers with the labels {} run untrusted jobs, so other jobs need a worker without them", listed(&pool.labels)));
         }
-        let pools = self.pools();
-        let of_forks = pools
-            .iter()
-            .find(|(it, pool)| it.is_fork() && !pool.labels.is_empty());
-        for (reference, pool) in &pools {
-            if let Err(problem) = self.check_pool(pool, reference) {
-                found.insert(problem);
-            } else if !pool.secrets.is_empty()
-                && of_forks.is_some_and(|(_, it)| it.labels == pool.labels)
-            {
-                found.insert(format!("{reference} has secrets, and the workers of forks; give it other required_labels"));
-            }
+        for (reference, pool) in self.pools() {
+            found.extend(self.check_pool(&pool, &reference).err());
         }
         found
     }

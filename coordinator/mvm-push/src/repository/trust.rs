@@ -17,7 +17,8 @@ pub(super) struct Pool {
 }
 
 /// Returns the pools whose labels keep a ref apart from a more trusted one of its repository.
-pub(super) fn untrusted(refs: &[(Ref, Pool)]) -> impl Iterator<Item = Pool> {
+/// If any repository `has_secrets`, the labels of forks count even if all refs share them.
+pub(super) fn untrusted(refs: &[(Ref, Pool)], has_secrets: bool) -> impl Iterator<Item = Pool> {
     refs.iter().filter_map(move |(reference, pool)| {
         if pool.labels.contains(UNTRUSTED) {
             return Some(Pool {
@@ -33,7 +34,8 @@ pub(super) fn untrusted(refs: &[(Ref, Pool)]) -> impl Iterator<Item = Pool> {
             !pool.labels.is_subset(&theirs.labels)
                 && (reference.is_fork() || is_above && theirs.labels.is_subset(&pool.labels))
         };
-        refs.iter().any(is_more_trusted).then(|| pool.clone())
+        let is_exposed = has_secrets && reference.is_fork() && !pool.labels.is_empty();
+        (is_exposed || refs.iter().any(is_more_trusted)).then(|| pool.clone())
     })
 }
 

@@ -88,7 +88,7 @@ impl Policy {
         self.examples().filter_map(pool).collect()
     }
 
-    pub(super) fn untrusted_pools(&self) -> Vec<Pool> {
+    pub(super) fn untrusted_pools(&self, has_secrets: bool) -> Vec<Pool> {
         let apart = self.jobs.iter().filter(|job| {
             job.selector().forks && !job.own_labels(true).is_subset(job.own_labels(false))
         });
@@ -96,7 +96,9 @@ impl Policy {
             labels: job.own_labels(true).clone(),
             secrets: BTreeSet::new(),
         });
-        trust::untrusted(&self.pools()).chain(of_forks).collect()
+        trust::untrusted(&self.pools(), has_secrets)
+            .chain(of_forks)
+            .collect()
     }
 
     /// Refuses a job whose labels would take its secrets to a worker for untrusted jobs.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{FILE, Node, PAGE, job, names, push_id, repositories};
-use crate::repository::{JobsFile, PlannedJob, Push, has_host};
+use crate::repository::{JobsFile, PlannedJob, Push, check_handover, has_host};
 
 const GUIDE: &str = include_str!("../../../../../docs/guides/run-jobs-for-pushes.md");
 const DEPLOY: &str = include_str!("../../../../../docs/guides/deploy.md");
@@ -140,6 +140,7 @@ fn no_label_takes_a_secret_to_an_untrusted_worker() {
     let other = job("a", "labels = ['open']\nsecrets.KEY = SECRET");
     for first in [
         format!("{FILE}allow = [{{ forks = true, required_labels = ['open'] }}]"),
+        format!("{FILE}allow = [{{ branches = ['*'], forks = true, required_labels = ['open'] }}]"),
         job("a", "fork_labels = ['open']"),
     ] {
         let repository = repositories(&[&first, &other]).unwrap().remove(1);
@@ -159,6 +160,14 @@ fn secrets_do_not_follow_labels_that_were_chosen_for_other_refs() {
         ("{ branches = ['*'], OPEN }", false),
         (
             "{ tags = ['v*'], OPEN }, { branches = ['*'], forks = true, OPEN }",
+            false,
+        ),
+        (
+            "{ tags = ['v*'], required_labels = ['open', 'a'] }, { branches = ['*'], forks = true, OPEN }",
+            false,
+        ),
+        (
+            "{ tags = ['v*'], required_labels = ['a'] }, { branches = ['*'], forks = true, OPEN }",
             true,
         ),
     ] {
@@ -167,6 +176,19 @@ fn secrets_do_not_follow_labels_that_were_chosen_for_other_refs() {
         let node = Node::new(&format!("allow = [{tables}]\n{own}")).unwrap();
         assert_eq!(node.spec("tag v1", "").is_ok(), runs, "{tables}");
     }
+}
+
+#[test]
+fn an_untrusted_worker_is_handed_only_the_secrets_of_its_refs() {
+    let node = node(
+        "{ branches = ['main'], required_labels = [] }, { branches = ['*'], required_labels = ['open'], secrets.KEY = SECRET }",
+    );
+    let mut job = node.spec("branch a", "secrets = ['KEY']").unwrap();
+    job.idempotency_key = Some("mvm-ci.push:a".into());
+    let all = [node.repository];
+    assert!(check_handover(&all, &job.clone().into(), &|_| Ok("newer".into())).is_ok());
+    job.payload["secret_environment"]["OTHER"] = "of main".into();
+    assert!(check_handover(&all, &job.into(), &|_| Ok("newer".into())).is_err());
 }
 
 #[test]
