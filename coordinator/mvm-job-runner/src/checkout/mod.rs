@@ -115,7 +115,7 @@ impl Repository<'_> {
             .await?;
         let commit = self.succeed(&["rev-parse", "HEAD"]).await?;
         print_status(&format!("checked out {commit} of {}", self.url));
-        self.fetch_lfs(usage).await?;
+        self.fetch_lfs("git-lfs", usage).await?;
         Ok((commit, gitlinks))
     }
 
