@@ -28,6 +28,8 @@ pub const PROCEED_FILE: &str = "proceed";
 pub const KEPT_FILE: &str = "kept";
 /// The reason why the artifacts are incomplete, if they are. It is written before [`KEPT_FILE`].
 pub const OMISSION_FILE: &str = "omission";
+/// The omission of a required path.
+pub const UNMATCHED: &str = "a path matched no file, and is not in optional_artifacts";
 /// An [`Ending`] as JSON.
 pub const ENDING_FILE: &str = "ending.json";
 /// A directory with the merged artifacts of [`MachineJob::inputs`]: only directories and regular

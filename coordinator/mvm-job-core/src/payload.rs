@@ -98,6 +98,9 @@ pub struct MachineJob {
     /// Files and folders of the workspace to keep, as glob patterns.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub artifacts: Vec<String>,
+    /// Those of `artifacts` that may match nothing, although a deployment needs the job.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub optional_artifacts: Vec<String>,
     /// The tag of a `revision` that is a commit id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tag: Option<String>,

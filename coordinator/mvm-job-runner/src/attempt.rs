@@ -316,11 +316,10 @@ async fn save_files(
     {
         let mib = order.machines.artifacts_mib;
         let report = attempt.job.report.as_slice();
-        let optional = patterns
-            .get(attempt.job.artifacts.len())
-            .map(String::as_str);
+        let added = &patterns[attempt.job.artifacts.len()..];
+        let optional = [added, &attempt.job.optional_artifacts].concat();
         match sandbox
-            .save_artifacts(&patterns, optional, target.clone(), mib)
+            .save_artifacts(&patterns, &optional, target.clone(), mib)
             .await
         {
             Ok((count, omission)) => {
@@ -334,7 +333,7 @@ async fn save_files(
                 }
             }
             Err(error) if !report.is_empty() => {
-                match sandbox.save_artifacts(report, None, target, mib).await {
+                match sandbox.save_artifacts(report, &[], target, mib).await {
                     Ok((1.., _)) => {
                         tracing::warn!("only the report is kept of the artifacts: {error}")
                     }

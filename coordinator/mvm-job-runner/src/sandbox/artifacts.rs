@@ -1,5 +1,5 @@
 //! Extracts artifacts from a sandbox. The guest writes the archive, so only regular files with safe
-//! relative paths are accepted. Links among them become copies.
+//! relative paths are accepted. Links among them become copies, each with a record.
 
 mod links;
 
@@ -11,15 +11,18 @@ use std::{
 };
 
 use mvm_disk::Disk;
+use mvm_job_core::order::UNMATCHED;
 use mvm_text::quoted;
 use tar::{Archive, EntryType};
 
 use self::links::{Entry, Tree};
-use super::{Sandbox, SandboxError, host_error};
+use super::{Sandbox, SandboxError, host_error, link_records};
 
 const ENTRIES_MAX: usize = 10_000;
 const PATH_BYTES_MAX: u64 = 1024;
 const DEPTH_MAX: usize = 32;
+/// Three paths and a hash.
+const RECORD_BYTES_MAX: u64 = 4 * PATH_BYTES_MAX;
 
 /// The number of files, and the reason why others are missing. The reason may become public, so it
 /// has nothing that the guest wrote.
@@ -27,12 +30,12 @@ type Saved = (usize, Option<&'static str>);
 const DROPPED: &str = "a link or a special file was not kept";
 
 impl Sandbox {
-    /// Copies the files that match into the new folder `target`, all or none. The pattern `report`
-    /// need not match.
+    /// Copies the files that match into the new folder `target`, all or none. The patterns that
+    /// are `optional` need not match.
     pub(crate) async fn save_artifacts(
         &self,
         patterns: &[String],
-        report: Option<&str>,
+        optional: &[String],
         target: PathBuf,
         mib_max: u32,
     ) -> Result<Saved, SandboxError> {
@@ -41,16 +44,7 @@ impl Sandbox {
                 .into_iter()
                 .chain(patterns.iter().map(String::as_str)),
         );
-        let mut omission = None;
-        let report = report.map(|path| format!("\"{}\"", path.trim_start_matches("./")));
-        for warning in self.step(&words).await?.lines() {
-            tracing::warn!("{warning}");
-            match warning.strip_prefix("no file matches the artifact path ") {
-                None => omission = Some(DROPPED),
-                path if path == report.as_deref() => {}
-                Some(_) => omission = Some("a path matched no file"),
-            }
-        }
+        let omission = omission(&self.step(&words).await?, optional);
         let disk = Disk::new(
             self.disk(0).seal().map_err(host_error)?,
             self.lab.scratch_folder(),
@@ -71,6 +65,21 @@ impl Sandbox {
         });
         copying.await.map_err(host_error)?.map_err(host_error)
     }
+}
+
+/// Logs the warnings of the guest, and returns why they make the artifacts incomplete.
+fn omission(warnings: &str, optional: &[String]) -> Option<&'static str> {
+    let shown = |path: &String| format!("\"{}\"", path.strip_prefix("./").unwrap_or(path));
+    let mut omission = None;
+    for warning in warnings.lines() {
+        tracing::warn!("{warning}");
+        match warning.strip_prefix("no file matches the artifact path ") {
+            None => omission = Some(DROPPED),
+            Some(path) if optional.iter().any(|it| shown(it) == path) => {}
+            Some(_) => omission = Some(UNMATCHED),
+        }
+    }
+    omission
 }
 
 fn unpack(archive: impl Read, folder: &Path, mib_max: u32) -> io::Result<Saved> {
@@ -107,8 +116,8 @@ fn unpack(archive: impl Read, folder: &Path, mib_max: u32) -> io::Result<Saved> 
             .take()
             .or_else(|| entry.link_name_bytes().map(Vec::from));
         let path = folder.join(&name);
-        // Patterns may overlap.
-        if tree.entries.contains_key(&name) {
+        // Patterns may overlap, and only the host writes records.
+        if tree.entries.contains_key(&name) || name.starts_with(link_records::FOLDER) {
             continue;
         }
         let other = match (kind, &link) {
@@ -161,14 +170,12 @@ fn copy_links(
     mut room: u64,
 ) -> io::Result<Vec<PathBuf>> {
     let mut dropped = Vec::new();
-    for (name, _) in tree
-        .entries
-        .iter()
-        .filter(|it| matches!(it.1, Entry::Link(_)))
-    {
-        let Some(copies) = tree.copies(name).filter(|copies| {
-            *count + copies.len() <= ENTRIES_MAX
-                && copies.iter().map(|(.., bytes)| bytes).sum::<u64>() <= room
+    for (name, entry) in &tree.entries {
+        let Entry::Link(text) = entry else { continue };
+        let found = tree.resolve(name, 0).zip(tree.copies(name));
+        let Some((real, copies)) = found.filter(|(_, copies)| {
+            *count + copies.len() < ENTRIES_MAX
+                && copies.iter().map(|(.., bytes)| bytes).sum::<u64>() + RECORD_BYTES_MAX <= room
                 && copies.iter().all(|(_, target, _)| {
                     safe_path(target.as_os_str().as_encoded_bytes()).is_ok()
                         && !folder.join(target).exists()
@@ -183,6 +190,11 @@ fn copy_links(
             fs::copy(folder.join(source), &target)?;
             File::open(target)?.sync_data()?;
             (*count, room) = (*count + 1, room - bytes);
+        }
+        // An empty directory has no copy.
+        if folder.join(name).exists() {
+            let bytes = link_records::write(folder, name, text, &real)?;
+            (*count, room) = (*count + 1, room.saturating_sub(bytes));
         }
     }
     Ok(dropped)
@@ -254,18 +266,26 @@ mod tests {
     }
 
     #[test]
-    fn links_within_the_artifacts_become_copies() {
+    fn only_an_optional_path_may_match_nothing() {
+        for (path, expected) in [("shots/", None), ("dist", Some(UNMATCHED))] {
+            let warning = format!("no file matches the artifact path \"{path}\"");
+            assert_eq!(omission(&warning, &["./shots/".into()]), expected);
+        }
+    }
+
+    #[test]
+    fn links_within_the_artifacts_become_copies_with_records() {
         use EntryType::{Directory, Regular, Symlink};
         let absolute = format!("{}/lib/a.1", mvm_job_core::order::WORKSPACE);
         for (target, expected) in [
-            ("../lib/a", (3, None)),
-            (&absolute, (3, None)),
-            ("../lib/", (4, None)),
-            ("../../outside", (2, Some(DROPPED))),
-            ("/lib/a", (2, Some(DROPPED))),
-            ("missing", (2, Some(DROPPED))),
-            ("link", (2, Some(DROPPED))),
-            (".", (2, Some(DROPPED))),
+            ("../lib/a", (5, None)),
+            (&absolute, (5, None)),
+            ("../lib/", (6, None)),
+            ("../../outside", (3, Some(DROPPED))),
+            ("/lib/a", (3, Some(DROPPED))),
+            ("missing", (3, Some(DROPPED))),
+            ("link", (3, Some(DROPPED))),
+            (".", (3, Some(DROPPED))),
         ] {
             let entries = [
                 (Directory, "bin", ""),

@@ -42,13 +42,25 @@ mount_cache() {
     mount -o bind "$place/content" "$2" || refuse "could not mount a cache at $2"
 }
 
+# DIRECTORY OWNER [PATH TEXT]...: replaces copies in this directory of the workspace by links.
+restore_links() {
+    local owner=$2
+    cd "$workspace/$1"
+    while shift 2 && (($#)); do
+        [[ -e $1 ]] || continue
+        rm -r "./$1"
+        ln -s -- "$2" "./$1"
+        chown -h "$owner" "./$1"
+    done
+}
+
 # DIRECTORY: moves the files in this directory of the workspace over the checkout and the caches.
 place_inputs() {
     shopt -s nullglob dotglob
     cd "$workspace"
     # Build tools must not take them for older than their sources, or than each other.
     touch "$1"
-    find "$1" -exec touch -r "$1" {} +
+    find "$1" ! -type l -exec touch -r "$1" {} +
     merge "$1" .
     rm -r "$1"
 }
@@ -60,7 +72,7 @@ merge() {
         target=$2/${path##*/}
         if [[ -L $target || ! -d $target ]]; then
             moved+=("$path") replaced+=("$target")
-        elif [[ -d $path ]]; then
+        elif [[ -d $path && ! -L $path ]]; then
             merge "$path" "$target"
         else
             refuse "the artifact \"${target#./}\" of a needed job is a file, but the commit or a cache has a directory there"

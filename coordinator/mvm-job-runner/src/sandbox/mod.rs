@@ -7,6 +7,7 @@
 mod artifacts;
 mod caches;
 mod command;
+mod link_records;
 mod memory;
 mod relay;
 mod workspace;
@@ -147,6 +148,9 @@ impl Sandbox {
             leases: Vec::new(),
         };
         sandbox.insert_caches()?;
+        let inputs = sandbox.plan.inputs.clone();
+        let links = mvm_clock::blocking(move || inputs.as_deref().map(link_records::take));
+        let links = links.await.map_err(host_error)?.transpose()?;
         let has_staged_inputs = sandbox
             .stage_inputs()
             .map_err(|error| host_error(format_args!("could not move the inputs: {error}")))?;
@@ -157,6 +161,17 @@ impl Sandbox {
             .step(&["enter", &owner, &source_bytes.to_string()])
             .await?;
         sandbox.mount_caches(&owner).await?;
+        let place = if has_staged_inputs {
+            STAGED_INPUTS
+        } else {
+            "."
+        };
+        // The size of a program's arguments is limited.
+        for batch in links.unwrap_or_default().chunks(25) {
+            let mut words = vec!["restore_links", place, &owner];
+            words.extend(batch.iter().flatten().map(String::as_str));
+            sandbox.step(&words).await?;
+        }
         if has_staged_inputs {
             sandbox.step(&["place_inputs", STAGED_INPUTS]).await?;
         }

@@ -2,7 +2,7 @@
 //!
 //! Artifacts are not replicated, so they may be gone. Those of a job that completed are required,
 //! and its result has their number. Those of any other job are used if they exist. A deployment
-//! requires all that its needs have declared.
+//! requires all that its needs have declared, but `optional_artifacts` may match nothing.
 
 mod source;
 #[cfg(test)]
@@ -11,7 +11,7 @@ mod tree;
 
 use std::{io, time::Duration};
 
-use mvm_job_core::KEPT_FIELD;
+use mvm_job_core::{KEPT_FIELD, order::UNMATCHED};
 use mvm_queue_core::{JobId, JobState};
 use mvm_text::{counted, duration::show, quoted};
 use serde_json::Value;
@@ -207,14 +207,15 @@ impl Fetcher<'_> {
         }
         // It is unknown if the saving failed, or an older worker ran the job.
         let kept = job.result[KEPT_FIELD].as_u64();
+        // The reason is first, because a commit's status is short.
         let incomplete = |why| {
-            InputError::Permanent(format!(
-                "the artifacts of {label} are incomplete: {why}; see its log (if a path may \
-                 rightly be empty, let that job create a placeholder file there)"
-            ))
+            InputError::Permanent(format!("incomplete inputs: {why}; see the log of {label}"))
         };
+        let paths = |key: &str| job.payload[key].as_array().into_iter().flatten();
+        let is_optional = |path| paths("optional_artifacts").any(|it| it == path);
+        let lacks_all = kept == Some(0) && !paths("artifacts").all(is_optional);
         let omission = job.result[OMISSION_FIELD].as_str();
-        match omission.or((kept == Some(0)).then_some("no file matched")) {
+        match omission.or(lacks_all.then_some(UNMATCHED)) {
             Some(why) if needs_all => return Err(incomplete(why)),
             Some(why) if kept != Some(0) => (self.log)(format!("{label} lacks artifacts: {why}")),
             _ => {}

@@ -76,6 +76,9 @@ pub(super) struct JobSettings {
     /// Files, directories or patterns in the workspace to keep.
     #[serde(default)]
     pub(super) artifacts: Vec<String>,
+    /// More artifacts, which do not stop a deployment if they match nothing.
+    #[serde(default)]
+    pub(super) optional_artifacts: Vec<String>,
     /// The artifact that the final status links to.
     report: Option<String>,
     /// The VM's size, from the hosts' `machines.sizes`.
@@ -229,12 +232,13 @@ impl JobSettings {
             && self.checkout == Checkout::default()
             && !self.pull
             && self.report.is_none()
+            && self.optional_artifacts.is_empty()
             && self.nested_virtualization.is_none()
             && self.grace_period.is_none()
     }
 
     pub(super) const fn has_artifacts(&self) -> bool {
-        !self.artifacts.is_empty() || self.report.is_some()
+        !self.artifacts.is_empty() || !self.optional_artifacts.is_empty() || self.report.is_some()
     }
 
     /// Returns the payload without secrets, shard and inputs.
@@ -252,7 +256,8 @@ impl JobSettings {
             network: self.network,
             environment: self.environment.clone(),
             caches: self.caches.clone(),
-            artifacts: self.artifacts.clone(),
+            artifacts: [&self.artifacts[..], &self.optional_artifacts].concat(),
+            optional_artifacts: self.optional_artifacts.clone(),
             report: self.report.clone(),
             nested_virtualization: self.nested_virtualization,
             grace_period_ms: milliseconds("grace_period", self.grace_period.as_deref())?,

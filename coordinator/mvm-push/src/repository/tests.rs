@@ -260,6 +260,15 @@ fn no_other_ref_escapes_required_labels() {
 }
 
 #[test]
+fn optional_artifacts_are_kept_with_the_others() {
+    let node = Node::new(FILE).unwrap();
+    let keys = "artifacts = ['a']\noptional_artifacts = ['b']";
+    let payload = node.spec("branch main", keys).unwrap().payload;
+    assert_eq!(payload["artifacts"], json!(["a", "b"]));
+    assert_eq!(payload["optional_artifacts"], json!(["b"]));
+}
+
+#[test]
 fn grants_add_up_and_secrets_are_read_at_each_use() {
     let node = Node::new(&format!(
         "{FILE}[[allow]]\ntags = ['*']\nsecrets = {{ KEY = SECRET, UNUSED = SECRET }}\n\

@@ -42,7 +42,7 @@ pub(super) fn warnings(job: &JobSettings, machines: Option<&Machines>) -> Vec<St
             ));
         }
     }
-    for path in &job.artifacts {
+    for path in job.artifacts.iter().chain(&job.optional_artifacts) {
         if path.starts_with(['!', '~']) || path.contains(['$', '{']) {
             found.push(format!(
                 "the artifact {} cannot exclude or expand; !, ~, $ and braces are literal",

@@ -52,7 +52,8 @@ impl Tree {
         Some(copies)
     }
 
-    fn resolve(&self, path: &Path, hops: usize) -> Option<PathBuf> {
+    /// Returns the path without links that `path` leads to.
+    pub(super) fn resolve(&self, path: &Path, hops: usize) -> Option<PathBuf> {
         let mut real = PathBuf::new();
         for part in path.strip_prefix(WORKSPACE).unwrap_or(path).components() {
             self.step().filter(|()| hops < HOPS_MAX)?;

@@ -20,6 +20,7 @@ struct Need {
     state: JobState,
     kept: Option<u64>,
     omission: Option<&'static str>,
+    optional: &'static [&'static str],
     is_for_deployment: bool,
     inputs: &'static [&'static str],
     files: &'static [(&'static str, &'static str)],
@@ -31,6 +32,7 @@ const BUILT: Need = Need {
     state: JobState::Completed,
     kept: None,
     omission: None,
+    optional: &[],
     is_for_deployment: false,
     inputs: &[],
     files: &[("a", "one"), ("b/c", "two")],
@@ -58,7 +60,10 @@ impl InputSource for Source {
         });
         let job = InputJob {
             state: self.need(id).state,
-            payload: json!({ "artifacts": ["*"], "inputs": self.need(id).inputs }),
+            payload: json!({
+                "artifacts": ["a", "b"], "optional_artifacts": self.need(id).optional,
+                "inputs": self.need(id).inputs,
+            }),
             result: json!({
                 KEPT_FIELD: self.need(id).kept, OMISSION_FIELD: self.need(id).omission,
             }),
@@ -193,13 +198,20 @@ async fn paths_and_sizes_are_checked() {
 #[tokio::test(start_paused = true)]
 async fn only_a_deployment_requires_all_declared_artifacts() {
     let (kept, omission) = (Some(0), Some("a link"));
+    let empty = |optional| Need {
+        kept,
+        optional,
+        ..BUILT
+    };
     for (mut need, expected) in [
         (BUILT, "Ok(one,two,)"),
         (
             Need { omission, ..BUILT },
-            "Permanent(the artifacts of job 0 are incomplete: a link",
+            "Permanent(incomplete inputs: a link; see the log of job 0",
         ),
-        (Need { kept, ..BUILT }, "incomplete: no file matched"),
+        (empty(&[]), UNMATCHED),
+        (empty(&["a"]), UNMATCHED),
+        (empty(&["a", "b"]), "Ok(,,)"),
         (Need { files: &[], ..DEAD }, "are missing"),
     ] {
         check(&[need], &["Ok("]).await;

@@ -16,9 +16,10 @@ fn a_job_gets_what_its_needs_kept_or_does_not_run() {
     let worker = remote_worker(&ci);
     let build = ci.submit(
         &["--label", "remote", "--artifact", "out"],
-        "mkdir out; echo 'echo tool ran' >out/tool; chmod +x out/tool; seq 99999 >out/data",
+        "mkdir out; echo 'echo tool ran' >out/tool; chmod +x out/tool; seq 99999 >out/data; \
+         ln -s tool out/link",
     );
-    let script = "out/tool; test ! -x out/data; seq 99999 | cmp - out/data";
+    let script = "out/link; test -L out/link; test ! -x out/data; seq 99999 | cmp - out/data";
     let flags = ["--label", "remote", "--needs", &build, "--artifact", "core"];
     let test = ci.submit(&flags, script);
     assert_has(&ci.ends(&test, "completed"), &["tool ran"]);
