@@ -53,17 +53,23 @@ impl Artifacts {
         let trimming = async {
             loop {
                 let _ = timeout(RETENTION_PERIOD, self.uploads.completed.notified()).await;
+                self.announce_files(&*store).await;
                 let limits = self.uploads.limits.get();
                 run_blocking(data_dir, move |path| retention::enforce(&limits, path)).await;
                 run_blocking(data_dir, |path| Outputs::new(path).keep_bound()).await;
             }
         };
-        let returning = async {
+        let announcing = async {
             while !self.announce(&*store, false).await {
                 sleep(RETRY_DELAY).await;
             }
+            // The node's own worker writes files without an upload.
+            loop {
+                let is_known = self.announce_files(&*store).await;
+                sleep(if is_known { SWEEP_PERIOD } else { RETRY_DELAY }).await;
+            }
         };
-        tokio::join!(sweeping, trimming, returning);
+        tokio::join!(sweeping, trimming, announcing);
     }
 }
 

@@ -2,9 +2,10 @@
 //!
 //! The node keeps its own files, so a change of members that is refused or abandoned loses nothing.
 //! A stop may be a mere restart, so it copies nothing, and only leaves a warning in a record.
+//! A node that is silent without that warning is awaited, and then counts as lost.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
     time::Duration,
@@ -14,6 +15,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_api_core::{ArtifactPiece, ArtifactUpload};
 use mvm_job_core::retention::used_bytes;
 use mvm_queue_core::{Answer, Change, Command, FencingToken, JobId, Query};
+use mvm_store_core::ChangeOutcome;
 use tokio::{
     sync::Mutex,
     task::{JoinSet, spawn_blocking},
@@ -33,8 +35,16 @@ use crate::{
 const WAIT: Duration = Duration::from_secs(1);
 /// A node counts as leaving for this long after a request, which covers the change of members.
 const LEAVING_TIME: Duration = Duration::from_secs(10);
-/// The set of records whose keys are the nodes that were drained or stopped with files.
+/// The set of records whose keys are the nodes that have the only copy of some files.
 const STRANDED: &str = "stranded_files";
+/// The record of a node that was drained or stopped.
+const GOING: &str = "";
+/// The record of any other node.
+const SERVING: &str = "serving";
+/// Covers a restart or a short outage, and is less than the default timeout of the commands.
+const LOST_AFTER: Duration = Duration::from_secs(15);
+/// An older wait belongs to an abandoned command.
+const WAIT_AGE_MAX: Duration = Duration::from_secs(300);
 /// Limits the delay of a stop if there is no majority.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -46,6 +56,17 @@ pub(super) struct Handover {
     copied: parking_lot::Mutex<BTreeSet<Folder>>,
     /// The heirs and the time of the last request.
     request: parking_lot::Mutex<Option<(Vec<u64>, Instant)>>,
+    /// The time at which a change of members first found each node silent.
+    silent_since: parking_lot::Mutex<BTreeMap<u64, Instant>>,
+}
+
+impl Handover {
+    /// Returns whether a silent node may still return.
+    fn awaits(&self, node: u64, now: Instant) -> bool {
+        let mut silent_since = self.silent_since.lock();
+        silent_since.retain(|_, since| now < *since + WAIT_AGE_MAX);
+        now < *silent_since.entry(node).or_insert(now) + LOST_AFTER
+    }
 }
 
 #[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -57,17 +78,24 @@ struct Folder {
 }
 
 impl Artifacts {
-    /// Has `node` copy its files to `heirs`. Returns whether that is finished, or the node is down.
-    pub(crate) async fn hand_over(&self, node: u64, heirs: Vec<u64>) -> Result<bool, String> {
-        if !self.is_up(node).await {
-            return Ok(true);
-        }
+    /// Has `node` copy its files to `heirs`. Returns whether that is finished.
+    pub(crate) async fn hand_over<S: Store>(
+        &self,
+        store: &S,
+        node: u64,
+        heirs: Vec<u64>,
+    ) -> Result<bool, String> {
+        self.handover.silent_since.lock().remove(&node);
         let (job, token) = (&JobId(String::new()), FencingToken(0));
         let response = self.ask_json(node, job, token, Part::HandOver(heirs)).await;
-        response.map_err(|_| "it runs an older release, or has stopped responding")?
+        let result = response.map_err(|_| "it runs an older release, or has stopped responding")?;
+        if result == Ok(true) {
+            record(store, node, None).await;
+        }
+        result
     }
 
-    async fn is_up(&self, node: u64) -> bool {
+    pub(crate) async fn is_up(&self, node: u64) -> bool {
         let (job, token) = (&JobId(String::new()), FencingToken(0));
         let files = self.ask_json::<Vec<StoredFile>>(node, job, token, Part::List);
         files.await.is_ok()
@@ -93,25 +121,51 @@ impl Artifacts {
 
     /// Records whether this node goes away with files. Returns `false` if the store is unavailable.
     pub(crate) async fn announce<S: Store>(&self, store: &S, is_going: bool) -> bool {
-        let data_dir = self.data_dir.clone();
-        let all = spawn_blocking(move || data_dir.map(|it| folders(&it))).await;
-        let all = BTreeSet::from_iter(all.ok().flatten().unwrap_or_default());
-        let is_stranded = is_going && !all.is_subset(&self.handover.copied.lock());
-        all.is_empty() || record(store, self.node, is_stranded).await
+        let Some(is_copied) = self.is_copied().await else {
+            return true;
+        };
+        let state = if is_going { GOING } else { SERVING };
+        record(store, self.node, (!is_copied).then_some(state)).await
     }
 
-    /// Returns whether `node` has gone away with files. It says so once, as the host may be lost.
-    pub(crate) async fn take_warning<S: Store>(&self, store: &S, node: u64) -> bool {
-        let (set, key) = (STRANDED.into(), node.to_string());
-        let query = Query::Record { set, key };
-        for barrier in [Barrier::Linearizable, Barrier::Local] {
-            let reading = store.read(barrier, query.clone(), Deadline::starting_now());
-            if let Ok(Reading::Done { answer, .. }) = timeout(WAIT, reading).await {
-                return matches!(answer, Answer::Records { records } if !records.is_empty())
-                    && !tokio::join!(self.is_up(node), record(store, node, false)).0;
+    /// Records that this node has files, if that is news. Returns `false` without files or a store.
+    pub(super) async fn announce_files<S: Store>(&self, store: &S) -> bool {
+        match self.is_copied().await {
+            Some(false) => {
+                recorded(store, self.node).await.is_some()
+                    || record(store, self.node, Some(SERVING)).await
             }
+            is_copied => is_copied.is_some(),
         }
-        false
+    }
+
+    /// Returns whether other nodes have all of this node's files, if it has any.
+    async fn is_copied(&self) -> Option<bool> {
+        let data_dir = self.data_dir.clone()?;
+        let all = spawn_blocking(move || folders(&data_dir)).await.ok()?;
+        let copied = self.handover.copied.lock();
+        (!all.is_empty()).then(|| all.iter().all(|it| copied.contains(it)))
+    }
+
+    /// Gives up the files of a silent node, or returns the reason not to do that yet.
+    pub(crate) async fn give_up<S: Store>(&self, store: &S, node: u64) -> Option<ChangeOutcome> {
+        let was_stopped = recorded(store, node).await? == GOING;
+        if !was_stopped && self.handover.awaits(node, Instant::now()) {
+            return Some(ChangeOutcome::Pending(format!(
+                "node {node} does not respond; unless it returns within {} s, its artifacts and \
+                 long output are given up; to keep them, interrupt this command",
+                LOST_AFTER.as_secs()
+            )));
+        }
+        tracing::warn!(node, "a silent node has not handed over its files");
+        record(store, node, None).await;
+        was_stopped.then(|| {
+            ChangeOutcome::Refused(format!(
+                "node {node} was stopped before it handed over its artifacts and long output; to \
+                 keep them, start it on its old host and repeat the command; to give them up, just \
+                 repeat it"
+            ))
+        })
     }
 
     /// Serves [`Part::HandOver`].
@@ -237,10 +291,24 @@ impl Artifacts {
     }
 }
 
-/// Returns whether the store has decided on the write.
-async fn record<S: Store>(store: &S, node: u64, is_stranded: bool) -> bool {
+async fn recorded<S: Store>(store: &S, node: u64) -> Option<String> {
     let (set, key) = (STRANDED.into(), node.to_string());
-    let value = is_stranded.then(String::new);
+    let query = Query::Record { set, key };
+    for barrier in [Barrier::Linearizable, Barrier::Local] {
+        let reading = store.read(barrier, query.clone(), Deadline::starting_now());
+        if let Ok(Reading::Done { answer, .. }) = timeout(WAIT, reading).await
+            && let Answer::Records { records } = answer
+        {
+            return records.into_values().next();
+        }
+    }
+    None
+}
+
+/// Returns whether the store has decided on the write.
+async fn record<S: Store>(store: &S, node: u64, state: Option<&str>) -> bool {
+    let (set, key) = (STRANDED.into(), node.to_string());
+    let value = state.map(String::from);
     let command = Command {
         request: id::own_request(&format!("{STRANDED}-{}", id::random_incarnation())),
         at: id::now(),
@@ -275,4 +343,17 @@ fn folders(data_dir: &Path) -> Vec<Folder> {
         }
     }
     folders
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_node_is_awaited_for_a_time_and_anew_by_a_later_command() {
+        let (handover, start) = (Handover::default(), Instant::now());
+        let awaits = [Duration::ZERO, WAIT, LOST_AFTER, WAIT_AGE_MAX]
+            .map(|it| handover.awaits(3, start + it));
+        assert_eq!(awaits, [true, true, false, true]);
+    }
 }

@@ -45,13 +45,15 @@ pub(super) async fn change<S: Store>(
 
 /// Makes a change. A live node that is to leave hands its files over first.
 async fn change_with_files<S: Store>(app: &App<S>, change: MemberChange) -> ChangeOutcome {
+    let members = app.store.status().await.members;
     if let MemberChange::Remove(node) | MemberChange::Replace(node, _) = change
-        && app.host.artifacts.take_warning(&*app.store, node).await
+        && members.iter().any(|it| it.id == node)
+        && !app.host.artifacts.is_up(node).await
     {
-        return ChangeOutcome::Refused(format!(
-            "node {node} was stopped before it handed over its artifacts and long output; to keep \
-             them, start it on its old host and repeat the command; to give them up, just repeat it"
-        ));
+        return match app.host.artifacts.give_up(&*app.store, node).await {
+            Some(obstacle) => obstacle,
+            None => app.store.change_members(change).await,
+        };
     }
     match change {
         MemberChange::Remove(node) => match hand_over(app, node).await {
@@ -75,7 +77,8 @@ async fn hand_over<S: Store>(app: &App<S>, node: u64) -> Option<ChangeOutcome> {
     if leaving.is_empty() || heirs.is_empty() {
         return None;
     }
-    Some(match app.host.artifacts.hand_over(node, heirs).await {
+    let handing_over = app.host.artifacts.hand_over(&*app.store, node, heirs);
+    Some(match handing_over.await {
         Ok(true) => return None,
         Ok(false) => ChangeOutcome::Pending(format!("node {node} is handing over its artifacts")),
         Err(why) => ChangeOutcome::Refused(format!(

@@ -97,6 +97,12 @@ fn any_node_serves_the_artifacts_of_a_node_that_is_up_or_has_handed_them_over() 
     expect(&replacement, 409, "stopped before it handed over");
     cluster.start(3);
     cluster.wait_ready(3);
+    let undrain = json!({"draining": false});
+    post_json(cluster.address(3), "/api/v1/node/drain", &undrain).unwrap();
+    cluster.kill(3);
+    expect(&removal, 202, "does not respond");
+    cluster.start(3);
+    cluster.wait_ready(3);
     // No node accepts this as output.
     fs::write(output.join("other"), "").unwrap();
     expect(&removal, 409, "could not hand over");
