@@ -217,7 +217,8 @@ impl Source {
         if self.replaces {
             database.execute("DELETE FROM records WHERE set_name = ?1", [DRILL])?;
         } else if !self.is_original {
-            database.execute("REPLACE INTO records VALUES (?1, ?1, 'true')", [DRILL])?;
+            let mark = "REPLACE INTO records VALUES (?1, ?1, hex(randomblob(8)))";
+            database.execute(mark, [DRILL])?;
         }
         Ok(database.execute_batch("COMMIT; PRAGMA journal_mode = WAL")?)
     }

@@ -116,8 +116,8 @@ async fn run(
         source = Some(found.inspect_err(|_refused| directory.end_restore())?);
         if source.as_ref().and_then(Source::replaced).is_none() {
             tracing::warn!(
-                "restoring without --replace: new deployments are held until one is released, but \
-                 other jobs run and statuses are posted; drill without [[repository]] and slots"
+                "restoring without --replace: deployments, and statuses of commits without a new \
+                 webhook, are held until a `job release`; other jobs run, so drill without slots"
             );
         }
     }

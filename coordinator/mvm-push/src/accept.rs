@@ -3,12 +3,17 @@
 use mvm_queue_core::{DEPENDENCIES_MAX, Job, JobId, Lookup};
 
 use crate::{
-    Task, World, holds,
+    Task, World, drill, holds,
     task::{key, successor_cause},
 };
 
-/// Stores a task once for its cause. Returns its id, and whether it was stored before.
+/// Stores a webhook's task once for its cause. Returns its id, and whether it was stored before.
 pub async fn accept(world: &dyn World, task: &Task, cause: &str) -> Result<(JobId, bool), String> {
+    drill::open(world, task.push()).await?;
+    store(world, task, cause).await
+}
+
+async fn store(world: &dyn World, task: &Task, cause: &str) -> Result<(JobId, bool), String> {
     let mut spec = task.spec(cause);
     // A tag could otherwise overtake the previous one between two of its attempts.
     if let (Task::Tag(_), Some(serial)) = (task, &spec.concurrency) {
@@ -42,7 +47,7 @@ pub(crate) async fn ensure(
             Some(job) if is_done(&job) => return Ok(None),
             Some(job) if job.state.is_finished() => cause = successor_cause(&job.id),
             Some(job) => return Ok(Some(job.id)),
-            None => return Ok(Some(accept(world, task, &cause).await?.0)),
+            None => return Ok(Some(store(world, task, &cause).await?.0)),
         }
     }
 }

@@ -10,6 +10,7 @@ use mvm_queue_core::{
 
 use crate::{
     Push, Task, World,
+    drill::{self, DRILL, GATE},
     keys::{key_in, ref_key, revision_of},
     results::is_unknown,
     task::key,
@@ -21,8 +22,6 @@ const SCHEMA: i64 = 6;
 const REASON: &str = "the forge has not confirmed that this commit is still on its branch or tag";
 /// The reason of a restore's holds. It is stored, and they are recognised by it.
 pub const RESTORED: &str = "the cluster was restored, so this may be deployed already";
-/// The set and the key of a record. While it exists, each new deployment is held.
-pub const DRILL: &str = "drill";
 
 pub(crate) fn is_restored(job: &Job) -> bool {
     job.paused.as_deref() == Some(RESTORED)
@@ -172,6 +171,7 @@ pub(crate) async fn show(world: &dyn World, task: &JobId, push: &Push) -> Result
 
 /// Shows the holds of a restore in their statuses, once for each job.
 pub async fn show_restored(world: &dyn World) -> Result<(), String> {
+    drill::open_if_confirmed(world).await?;
     for state in [JobState::Claimed, JobState::Pending] {
         let jobs = world.find(Lookup::State(state)).await?;
         for job in jobs.into_iter().filter(is_restored) {
@@ -188,12 +188,15 @@ pub(crate) async fn resumers(world: &dyn World, job: &JobId) -> Result<Vec<Job>,
         .await
 }
 
-/// Lets a held deployment start, or frees the target of one whose outcome is unknown. Any other
-/// job is refused as [`Refusal::NotPaused`].
+/// Ends the hold of a deployment or of statuses, or frees the target of a deployment whose outcome
+/// is unknown. Any other job is refused as [`Refusal::NotPaused`].
 pub async fn release(world: &dyn World, id: &JobId) -> Result<Result<(), Refusal>, String> {
     let Some(job) = world.get(id).await? else {
         return Ok(Err(Refusal::UnknownJob { job: id.clone() }));
     };
+    if job.paused.as_deref() == Some(GATE) {
+        return drill::confirm(world).await.map(Ok);
+    }
     if is_unknown(&job) {
         let cancel = Change::Cancel {
             job: id.clone(),
@@ -219,7 +222,7 @@ pub async fn release(world: &dyn World, id: &JobId) -> Result<Result<(), Refusal
             .await?;
     }
     if is_restored(&job) {
-        world.set_record(DRILL, DRILL.into(), None).await?;
+        drill::confirm(world).await?;
     }
     world
         .propose(Change::Resume { job: job.id })

@@ -23,6 +23,7 @@ mod accept;
 mod cancel;
 mod deployed;
 mod dispatch;
+mod drill;
 mod force_push;
 mod heads;
 mod history;
@@ -52,8 +53,9 @@ mod world;
 pub use self::{
     accept::accept,
     deployed::{Deployed, Deployment, deployed},
+    drill::DRILL,
     heads::suspend_tags,
-    holds::{DRILL, RESTORED, outlasts_grace, release, show_restored},
+    holds::{RESTORED, outlasts_grace, release, show_restored},
     keys::is_of_push,
     overview::{PushJobs, push_of, recent_pushes},
     perform::perform,

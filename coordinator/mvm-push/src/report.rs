@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     ForgeError, Status, Task, World,
     accept::ensure,
+    drill::{GATE, closed_gate},
     holds::{RESTORED, is_restored, resumers},
     keys::revision_of,
     repository::{Forge, Repository},
@@ -17,8 +18,8 @@ use crate::{
     turns::awaited_turns,
 };
 
-/// Performs a [`Task::Report`] or [`Task::Progress`]. The result is null unless a rate limit has
-/// left the post to a successor.
+/// Performs a [`Task::Report`] or [`Task::Progress`]. The result is null unless a rate limit or a
+/// restore has left the post to a successor.
 pub(crate) async fn report(
     world: &dyn World,
     repository: &Repository,
@@ -35,6 +36,14 @@ pub(crate) async fn report(
     let is_progress = matches!(task, Task::Progress(_));
     if is_progress && has_ended {
         return Ok(Value::Null);
+    }
+    if let Some(gate) = closed_gate(world, &check.push).await? {
+        if gate.state.is_finished() {
+            return Ok(Value::Null);
+        }
+        world.set_problem(repository, Some((&gate.id, GATE)));
+        let successor = task.spec_after(&successor_cause(id), vec![gate.id]);
+        return Ok(json!({ "postponed_to": world.submit(successor).await?.0 }));
     }
     let mut shown = check.clone();
     // GitLab keeps the statuses of branches apart.
