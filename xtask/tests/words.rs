@@ -414,7 +414,8 @@ fn users_read_no_banned_phrase() {
 }
 
 /// The crates whose comments have all been reviewed. New crates belong here.
-const PLAIN_COMMENTS: [&str; 15] = [
+const PLAIN_COMMENTS: [&str; 16] = [
+    "lab/mvm-inputs",
     "crates/mvm-test",
     "cli/mvm-ci-core",
     "common/mvm-http",
