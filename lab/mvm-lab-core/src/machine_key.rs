@@ -12,6 +12,8 @@ pub(crate) fn machine_key(
     mut config: MachineConfig,
 ) -> Result<ContentKey, FileError> {
     config.upgrades.clear();
+    // A replay that collects more files is still the same run.
+    config.collect.clear();
     for file in config.provision.files.values_mut() {
         if let GuestContent::Host(path) = &mut file.content {
             *path = cache.file_key(path)?.as_str().into();

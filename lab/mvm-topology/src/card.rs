@@ -12,6 +12,8 @@ use std::{
 use mvm_machine_core::machine::{MacAddress, Mtu};
 use mvm_text::quoted;
 
+use crate::text_form::serde_as_text;
+
 /// A network interface of a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Card {
@@ -133,6 +135,8 @@ impl CardAddress {
         self.prefix
     }
 }
+
+serde_as_text!(CardAddress);
 
 impl fmt::Display for CardAddress {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

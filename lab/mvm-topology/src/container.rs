@@ -276,7 +276,7 @@ fn default_memory_mib(meminfo: &str) -> u32 {
 }
 
 /// The part of a [`Container`] that identifies its image.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ContainerImage {
     /// See [`Container::image`].
     pub image: String,

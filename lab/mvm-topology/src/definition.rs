@@ -4,9 +4,12 @@ use std::path::PathBuf;
 
 use mvm_check_core::checkers::Level;
 use mvm_property::Rules;
-use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::{topology::Topology, workload::WorkloadKind};
+use crate::{
+    topology::Topology,
+    workload::{WorkloadKind, level},
+};
 
 /// The name of the topology file in a test folder.
 pub const TOPOLOGY_FILE: &str = "topology.toml";
@@ -85,12 +88,11 @@ impl Selection {
 pub(crate) fn consistency<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Level>, D::Error> {
-    let level = Level::named(&String::deserialize(deserializer)?);
-    level.map(Some).map_err(D::Error::custom)
+    level(deserializer).map(Some)
 }
 
-/// A test as its files define it.
-#[derive(Clone, Debug)]
+/// A test as its files define it. A deserialized one needs [`Definition::validate`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Definition {
     /// The name of its folder, file or compose project.
     pub name: String,

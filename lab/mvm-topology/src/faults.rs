@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The section `faults`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultSection {
     /// The fault kinds that each run draws from. If empty, no faults are injected.
     pub kinds: FaultChoice,

@@ -45,7 +45,7 @@ use crate::{
     image::ImageContents,
     links::{LinkPlan, Region, Regions},
     suggestion::nearest,
-    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology, absolute},
+    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology, absolute, mtu},
     verdict::RuleProblem,
     verdict_section::VerdictSection,
 };
@@ -145,9 +145,17 @@ impl Topology {
         let builds = std::mem::take(&mut file.build);
         let verdict = std::mem::take(&mut file.verdict);
         let mut topology = Topology::from(file);
-        for (name, commands) in &builds {
-            let build = HostBuild::new(&absolute(folder), name, commands)
-                .map_err(|problem| document.refused(&["build", name], problem.to_owned()))?;
+        for (name, entry) in builds {
+            let always = matches!(entry, BuildEntry::Table { always: true, .. });
+            let commands = entry.commands();
+            let build = HostBuild {
+                directory: absolute(folder).into(),
+                name,
+                commands,
+                always,
+            };
+            let refused = |why: &str| document.refused(&["build", &build.name], why.to_owned());
+            build.check().map_err(refused)?;
             topology.builds.push(build);
         }
         for machine in topology
@@ -254,9 +262,10 @@ struct TopologyFile {
     /// The image that machines boot.
     #[serde(default)]
     image: ImageTable,
-    /// Shell commands by the path that they create, relative to this file. They run on the host if the path is missing.
+    /// Shell commands by the path that they create, relative to this file. They run on the host.
     #[serde(default)]
-    build: BTreeMap<String, String>,
+    #[schemars(extend("default" = {}))]
+    build: BTreeMap<String, BuildEntry>,
     /// Whether machines share memory pages.
     #[serde(default)]
     memory: MemoryWord,
@@ -283,6 +292,29 @@ struct TopologyFile {
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, BTreeMap<String, serde_json::Value>>")]
     variants: BTreeMap<String, toml::Table>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged, deny_unknown_fields)]
+#[serde(expecting = "expected shell commands, or { run = \"make\", always = true }")]
+#[schemars(extend("type" = ["string", "object"]))]
+enum BuildEntry {
+    /// Shell commands that run if the path is missing.
+    Commands(String),
+    Table {
+        /// The shell commands.
+        run: String,
+        /// Whether they run once for each command of mvm-ci, even if the path exists.
+        #[serde(default)]
+        always: bool,
+    },
+}
+
+impl BuildEntry {
+    fn commands(self) -> String {
+        let (BuildEntry::Commands(run) | BuildEntry::Table { run, .. }) = self;
+        run
+    }
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -399,10 +431,6 @@ pub(crate) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Dur
         D::Error::custom("a duration is a string with a unit, such as \"30s\" or \"5m\"")
     })?;
     mvm_text::duration::parse(&text).map_err(D::Error::custom)
-}
-
-fn mtu<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Mtu, D::Error> {
-    Mtu::new(u64::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 pub(crate) fn duration_or_none<'de, D: Deserializer<'de>>(

@@ -12,17 +12,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostBuild {
     /// The topology's absolute directory. Unlike a path, it serializes also if it is not UTF-8.
-    directory: OsString,
+    pub(crate) directory: OsString,
     /// The path as the topology has it.
     pub name: String,
     /// The commands for `sh -e`.
     pub commands: String,
+    /// Whether they run once in each process, even if the path exists.
+    pub always: bool,
 }
 
 impl HostBuild {
-    pub(crate) fn new(directory: &Path, name: &str, commands: &str) -> Result<Self, &'static str> {
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
         // A failed build's path is removed, and `new/../old` is missing only until `new` exists.
-        let parts = Path::new(name).components();
+        let parts = Path::new(&self.name).components();
         let mut parts = parts
             .skip_while(|part| matches!(part, Component::CurDir | Component::ParentDir))
             .peekable();
@@ -31,14 +33,10 @@ impl HostBuild {
                 "expected a relative path such as \"bin/serve\", with \"..\" only at its start",
             );
         }
-        if commands.trim().is_empty() {
+        if self.commands.trim().is_empty() {
             return Err("expected the shell commands that create this path");
         }
-        Ok(HostBuild {
-            directory: directory.into(),
-            name: name.to_owned(),
-            commands: commands.to_owned(),
-        })
+        Ok(())
     }
 
     /// Returns the directory in which the commands run.
@@ -78,7 +76,7 @@ pub(crate) fn is_pending(builds: &[HostBuild], host: &Path) -> bool {
     path::absolute(host).is_ok_and(|host| {
         builds
             .iter()
-            .any(|build| host.starts_with(build.path()) && !build.is_built())
+            .any(|build| host.starts_with(build.path()) && (build.always || !build.is_built()))
     })
 }
 
@@ -104,6 +102,8 @@ mod tests {
         assert!(!directory.path().join("ran").exists());
         std::fs::create_dir(directory.path().join("b")).unwrap();
         assert!(parse().unwrap_err().to_string().contains("b/wheel"));
+        let text = text.replace("b = 'touch ran'", "b = { run = 'make', always = true }");
+        Topology::parse(&text, &directory.path().join("t.toml")).unwrap();
     }
 
     #[test]
@@ -114,6 +114,8 @@ mod tests {
             "'/a' = 'x'",
             "'a/../b' = 'x'",
             "a = ' '",
+            "a = { always = true }",
+            "a = { run = 'x', alway = true }",
         ] {
             let text = format!("build.{entry}\n[machines.n]");
             let error = Topology::parse(&text, "t.toml".as_ref()).unwrap_err();

@@ -6,11 +6,12 @@ use std::{
 };
 
 use mvm_machine_core::elf::find_program;
+use serde::{Deserialize, Serialize};
 
 use crate::container::{Container, ContainerImage};
 
 /// The base system of an image.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ImageKind {
     /// A kernel, the agent, BusyBox and programs copied from the host. It boots in a second.
     #[default]
@@ -49,7 +50,7 @@ impl ImageKind {
 const SUITE_DEFAULT: &str = "bookworm";
 
 /// The base system of an image and the additions to it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ImageContents {
     /// The base system.
     pub kind: ImageKind,
@@ -86,7 +87,7 @@ impl Default for ImageContents {
 }
 
 /// The differences between the image of an upgrade and that of the machine's first version.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ImageChanges {
     pub(crate) suite: Option<String>,
     /// Replaces the packages of both the machine and the topology's image.

@@ -18,6 +18,7 @@ mod exits;
 mod faults;
 mod file;
 mod host_build;
+mod host_use;
 mod hosts;
 mod image;
 mod limits;
@@ -34,6 +35,7 @@ mod route;
 mod service;
 mod sharing;
 mod suggestion;
+mod text_form;
 mod topology;
 mod validate;
 mod verdict;
@@ -56,6 +58,7 @@ pub use self::{
     faults::{FaultMachines, FaultSection},
     file::{FileError, FilePlace, file_schema},
     host_build::HostBuild,
+    host_use::{HostAccess, PathRole},
     hosts::{hosts, shared_names},
     image::{ImageContents, ImageKind},
     limits::MEMORY_MIB_MIN,

@@ -1,6 +1,6 @@
 //! The defaults and limits of topologies.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 /// Enough for a small service; the guest's own kernel and agent need about 60 MiB.
 pub(crate) const MEMORY_MIB_DEFAULT: u32 = 256;
@@ -38,6 +38,12 @@ pub(crate) const DATA_DISK_MIB_MIN: u32 = 16;
 
 /// More than any test writes, and a quarter of the limit of QEMU's image format.
 pub(crate) const DISK_MIB_MAX: u32 = 1 << 20;
+
+pub(crate) const FAULT_INTERVAL_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(3600);
+pub(crate) const RECORDS_MAX: u32 = 10_000_000;
+pub(crate) const VALUE_BYTES_MIN: u32 = 16;
+pub(crate) const VALUE_BYTES_MAX: u32 = 524_288;
 
 /// Returns whether `name` is a valid machine name. NixOS has the same rule, except that it allows a
 /// leading digit.

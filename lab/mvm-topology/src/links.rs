@@ -10,12 +10,13 @@ use std::{
 
 use mvm_fabric::{Latency, LatencyError};
 use mvm_text::{duration::show, listed, quoted};
+use serde::{Deserialize, Serialize};
 
 /// The links between the machines of a segment, and their delays.
 ///
 /// Only linked machines exchange frames, unless software in a guest forwards them. Machines are
 /// ordered by number, that is, by name (`node10` before `node2`).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkPlan {
     /// Links every pair of machines.
     #[default]
@@ -34,7 +35,7 @@ pub enum LinkPlan {
 }
 
 /// Groups of machines, and the round-trip times between them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Regions {
     /// The regions; each machine is in one of them.
     pub regions: Vec<Region>,
@@ -45,7 +46,7 @@ pub struct Regions {
 }
 
 /// Machines that are close to one another.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Region {
     /// The name used in error messages.
     pub name: String,

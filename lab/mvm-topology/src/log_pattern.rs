@@ -4,7 +4,8 @@ use std::{fmt, str::FromStr};
 
 use mvm_text::quoted;
 use regex::Regex;
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+use crate::text_form::serde_as_text;
 
 /// A regular expression for a line of a log.
 #[derive(Clone, Debug)]
@@ -53,16 +54,4 @@ impl PartialEq for LogPattern {
 
 impl Eq for LogPattern {}
 
-impl Serialize for LogPattern {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for LogPattern {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<LogPattern, D::Error> {
-        String::deserialize(deserializer)?
-            .parse()
-            .map_err(D::Error::custom)
-    }
-}
+serde_as_text!(LogPattern);

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, iter::once};
 
 use mvm_agent::container::{AGENT, MODE, RUN};
 use mvm_gateway::Policy;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     card::CardAddress,
@@ -16,7 +17,7 @@ use crate::{
 };
 
 /// The configuration of a machine.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MachineConfig {
     /// The host name.
     pub name: String,
@@ -65,6 +66,8 @@ pub struct MachineConfig {
     pub owners: BTreeMap<String, FileOwner>,
     /// Files, units, users and variables that are installed at every start.
     pub provision: Provision,
+    /// Absolute paths or shell patterns of the files that a failed run copies out of it.
+    pub collect: Vec<String>,
     /// The name of its first version, if it is not the default.
     pub version: Option<String>,
     /// Its later versions, in order.
@@ -72,7 +75,7 @@ pub struct MachineConfig {
 }
 
 /// A later version of a machine, which includes the changes of all earlier ones.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Upgrade {
     /// The version's name.
     pub version: String,
@@ -107,6 +110,7 @@ impl MachineConfig {
             disabled_units: Vec::new(),
             owners: BTreeMap::new(),
             provision: Provision::default(),
+            collect: Vec::new(),
             version: None,
             upgrades: Vec::new(),
         }

@@ -10,16 +10,18 @@ use std::{
 
 use mvm_agent::protocol::is_service_name;
 use mvm_text::quoted;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     image::{ImageContents, ImageKind},
     service::{JOURNAL, SERVICE_SUFFIX, ServiceSpec},
     suggestion::nearest,
+    text_form::serde_as_text,
 };
 
 /// The configuration that is installed at every start, so that different machines can share an
 /// image.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provision {
     /// Files, by their absolute path in the machine.
     pub files: BTreeMap<String, GuestFile>,
@@ -32,7 +34,7 @@ pub struct Provision {
 }
 
 /// A file in a machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestFile {
     /// The content.
     pub content: GuestContent,
@@ -44,7 +46,7 @@ pub struct GuestFile {
 }
 
 /// The source of a guest file's content.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GuestContent {
     /// An inline string.
     Text(String),
@@ -63,6 +65,8 @@ pub struct FileOwnerError {
     /// The input.
     pub text: String,
 }
+
+serde_as_text!(FileOwner);
 
 impl fmt::Display for FileOwner {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -130,6 +134,13 @@ const PATHS: NameRule = NameRule {
     rule: "a file's path must begin with / and must not contain ..",
     is_valid: is_path,
     correct: |word| format!("/{word}"),
+};
+const COLLECTED: NameRule = NameRule {
+    key: "collect",
+    what: "the collected path",
+    rule: "it must be below /, without .. or control characters",
+    is_valid: |word| is_path(word) && !word.contains(char::is_control),
+    ..PATHS
 };
 const KEPT_ON_ROOT_DISK: NameRule = NameRule {
     what: "keep_changes for the file",
@@ -277,6 +288,10 @@ pub(crate) fn bad_disabled_unit(units: &[String], kind: ImageKind) -> Option<Bad
     } else {
         find_invalid(&DISABLED_UNITS_WITHOUT_SYSTEMD, units)
     }
+}
+
+pub(crate) fn bad_collected_path(paths: &[String]) -> Option<BadWord> {
+    find_invalid(&COLLECTED, paths)
 }
 
 fn find_invalid<'a>(

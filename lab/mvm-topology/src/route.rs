@@ -8,6 +8,8 @@ use std::{
 
 use mvm_text::quoted;
 
+use crate::text_form::serde_as_text;
+
 /// A destination network and its gateway, in the syntax of `ip route`: `10.0.0.0/8 via 192.168.1.2`
 /// or `default via 192.168.1.1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +76,8 @@ impl Route {
         }
     }
 }
+
+serde_as_text!(Route);
 
 impl fmt::Display for Route {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -11,7 +11,7 @@ pub const JOURNAL: &str = "journal";
 pub(crate) const SERVICE_SUFFIX: &str = ".service";
 
 /// The definition of a service that the agent runs.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ServiceSpec {
     /// The name, for messages and for the log file.
     pub name: String,
@@ -36,7 +36,7 @@ impl ServiceSpec {
 }
 
 /// The start policy of a service.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceStart {
     /// Starts whenever its machine starts.
     #[default]

@@ -9,6 +9,7 @@ use std::{
 use mvm_machine_core::machine::Mtu;
 use mvm_property::Rules;
 use mvm_verdict::Syntax;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::{
     container::Container,
@@ -24,7 +25,7 @@ use crate::{
 };
 
 /// The machines of a lab, with their images and network.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Topology {
     /// The machines, in any order, including the routers that [`Topology::with_nat`] adds.
     pub machines: Vec<MachineConfig>,
@@ -56,7 +57,7 @@ pub struct Topology {
 }
 
 /// The settings of a topology's test script.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScriptPlan {
     /// The path, relative to the topology file. `None` derives it from the topology's path.
     pub path: Option<PathBuf>,
@@ -74,7 +75,7 @@ impl Default for ScriptPlan {
 }
 
 /// The backing of guest memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemoryPlan {
     /// Machines share identical pages, and a checkpoint takes seconds. Under KVM, machines that are
     /// restored from such a checkpoint share nothing.
@@ -85,12 +86,21 @@ pub enum MemoryPlan {
 }
 
 /// The settings of a network segment, on which linked machines exchange Ethernet frames.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentConfig {
     /// The links between machines, and their delays.
     pub links: LinkPlan,
     /// The maximum packet size.
+    #[serde(deserialize_with = "mtu", serialize_with = "mtu_bytes")]
     pub mtu: Mtu,
+}
+
+pub(crate) fn mtu<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Mtu, D::Error> {
+    Mtu::new(u64::deserialize(deserializer)?).map_err(D::Error::custom)
+}
+
+fn mtu_bytes<S: Serializer>(mtu: &Mtu, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_u16(mtu.bytes())
 }
 
 impl Topology {

@@ -1,6 +1,7 @@
 //! Validates a topology and numbers its machines.
 
 pub(crate) mod container;
+mod stored;
 mod upgrades;
 
 use std::{
@@ -19,7 +20,7 @@ use crate::{
     machine::MachineConfig,
     member::Member,
     nat,
-    provision::{BadWord, bad_disabled_unit, bad_service},
+    provision::{BadWord, bad_collected_path, bad_disabled_unit, bad_service},
     service::ServiceSpec,
     topology::Topology,
 };
@@ -207,6 +208,7 @@ fn check_provision(
         .or_else(|| provision.bad_word(&member.image))
         .or_else(|| provision.bad_kept_file(&member.image, *data_disk))
         .or_else(|| container::bad_word(member, members))
+        .or_else(|| bad_collected_path(&member.config.collect))
         .or_else(|| bad_public_network(&member.config))
         .or_else(|| bad_data_disk(&member.config));
     match bad_word {

@@ -86,7 +86,7 @@ pub enum Reads {
 }
 
 /// The section `workload`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkloadSection {
     /// The source of the load.
     pub driver: Driver,
@@ -108,7 +108,7 @@ pub struct WorkloadSection {
 }
 
 /// The source of a workload's load.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Driver {
     /// Clients on the host, which record a history.
     Clients(ClientSection),
@@ -117,9 +117,10 @@ pub enum Driver {
 }
 
 /// The keys of the section `workload` that concern clients.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientSection {
     /// The workload to run.
+    #[serde(deserialize_with = "model")]
     pub kind: DataModel,
     /// The client that performs the operations.
     pub client: ClientPlan,
@@ -134,6 +135,7 @@ pub struct ClientSection {
     /// The database that clients use.
     pub database: Option<String>,
     /// The consistency level that the history is checked against.
+    #[serde(deserialize_with = "level")]
     pub consistency: Level,
     /// Which server answers reads.
     pub reads: Reads,
@@ -145,6 +147,15 @@ pub struct ClientSection {
     pub preload: Option<Preload>,
     /// The topology's folder, in which programs are started.
     pub folder: PathBuf,
+}
+
+fn model<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Error> {
+    let model = WorkloadKind::deserialize(deserializer)?.model();
+    model.ok_or_else(|| D::Error::custom("test commands have no clients"))
+}
+
+pub(crate) fn level<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Level, D::Error> {
+    Level::named(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 /// A test command that a topology names.
@@ -168,7 +179,7 @@ pub struct Preload {
 }
 
 /// The client of a workload.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClientPlan {
     /// A client that comes with mvm-ci, by its name.
     BuiltIn(String),

@@ -107,6 +107,7 @@ struct MachineExtras {
     is_router: bool,
     group: Option<String>,
     first_start: internal::FirstStart,
+    collect: Vec<String>,
 }
 
 impl From<MachineConfig> for internal::MachineConfig {
@@ -136,6 +137,7 @@ impl From<MachineConfig> for internal::MachineConfig {
             is_router: extras.is_router,
             group: extras.group,
             first_start: extras.first_start,
+            collect: extras.collect,
             // The released interface has only a machine's first version.
             version: None,
             upgrades: Vec::new(),
@@ -152,6 +154,7 @@ impl From<internal::MachineConfig> for MachineConfig {
             is_router: machine.is_router,
             group: machine.group,
             first_start: machine.first_start,
+            collect: machine.collect,
         };
         let mut provision = machine.provision.into();
         if extras != MachineExtras::default() {

@@ -49,6 +49,7 @@ pub(super) struct ServiceExtension {
     pub(super) data_disk_mib: Option<u32>,
     pub(super) one_shot: bool,
     pub(super) once: bool,
+    pub(super) collect: Vec<String>,
     pub(super) version: Option<String>,
     pub(super) upgrades: Vec<UpgradeTable>,
 }

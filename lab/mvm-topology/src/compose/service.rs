@@ -61,6 +61,7 @@ pub(super) fn machines(
             cpus: own.cpus.or(cpus).or(defaults.cpus).unwrap_or(1),
             segments: segments.iter().map(|segment| segment.number).collect(),
             addresses: addresses.collect(),
+            collect: own.collect.clone(),
             ..MachineConfig::new(name)
         };
         let config = config.with_container(Container {

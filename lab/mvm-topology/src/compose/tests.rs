@@ -68,6 +68,13 @@ fn limits_reach_the_cgroup_unless_the_service_has_its_own_size() {
 }
 
 #[test]
+fn a_service_collects_absolute_paths() {
+    let text = "services: { a: { image: a, x-mvm-ci: { collect: [/log] } } }";
+    assert_eq!(read(text).unwrap().topology.machines[0].collect, ["/log"]);
+    assert!(read(&text.replace("/log", "log")).is_err());
+}
+
+#[test]
 fn default_host_names_are_valid_and_unique() {
     let text = "services:
   node_1: { image: a, container_name: node-1 }

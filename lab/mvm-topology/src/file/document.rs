@@ -48,14 +48,15 @@ impl<'a> Document<'a> {
         // `a`, `./a` and `a/` are then equal paths.
         let output = |key: &str| Path::new(".").join(key);
         let mut builds = BTreeMap::new();
-        for (key, commands) in file.build {
-            builds.insert(output(&key), (DEFAULT_VARIANT, commands));
+        for (key, entry) in file.build {
+            builds.insert(output(&key), (DEFAULT_VARIANT, entry.commands()));
         }
         for (name, keys) in &variants {
             if let Some(rule) = violated_rule(name, keys) {
                 return Err(base.refused(&["variants", name], rule.to_owned()));
             }
-            for (key, commands) in base.with_variant(name).read::<TopologyFile>()?.build {
+            for (key, entry) in base.with_variant(name).read::<TopologyFile>()?.build {
+                let commands = entry.commands();
                 let (owner, first) = builds
                     .entry(output(&key))
                     .or_insert_with(|| (name.as_str(), commands.clone()));

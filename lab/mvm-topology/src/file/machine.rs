@@ -84,6 +84,8 @@ pub(super) struct MachineTable {
     aliases: BTreeMap<String, String>,
     /// Shell commands that run only at the machine's first start, before its services and units.
     first_start: String,
+    /// Absolute paths or patterns, such as "/data/*.log", that are copied out after a failure.
+    collect: Vec<String>,
     /// The name of the version with which the machine begins. Default: "initial".
     version: Option<String>,
     /// Later versions, in order. Each replaces the keys that it has.
@@ -118,6 +120,7 @@ impl Default for MachineTable {
             environment: BTreeMap::new(),
             aliases: BTreeMap::new(),
             first_start: String::new(),
+            collect: Vec::new(),
             version: None,
             upgrades: Vec::new(),
             templates: None,
@@ -343,6 +346,7 @@ impl MachineTable {
             aliases: self.aliases,
             disabled_units: self.disabled_units,
             owners,
+            collect: self.collect,
             version: self.version,
             upgrades: Vec::new(),
             provision: Provision {

@@ -199,7 +199,7 @@ fn a_slip_is_found_at_its_line_and_key() {
         "[machines.node1]\nmemory_mb = 1\n",
         "topology.toml:2: machines.node1.memory_mb: unknown field `memory_mb`, expected one of \
          `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `network`, `network_allow`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
-         `disabled_units`, `users`, `environment`, `aliases`, `first_start`, `version`, `upgrades`, `templates`; did you mean \"memory_mib\"?",
+         `disabled_units`, `users`, `environment`, `aliases`, `first_start`, `collect`, `version`, `upgrades`, `templates`; did you mean \"memory_mib\"?",
     );
     check_refused(
         "[machines.node1]\n[segments.1]\nlinks = \"rong\"\n",
@@ -210,7 +210,7 @@ fn a_slip_is_found_at_its_line_and_key() {
         "[machines.node1]\nzzz = 1\n",
         "topology.toml:2: machines.node1.zzz: unknown field `zzz`, expected one of \
          `count`, `memory_mib`, `cpus`, `segments`, `addresses`, `routes`, `gateway`, `network`, `network_allow`, `data_disk`, `data_disk_mib`, `disks_mib`, `image`, `container`, `packages`, `services`, `files`, `units`, \
-         `disabled_units`, `users`, `environment`, `aliases`, `first_start`, `version`, `upgrades`, `templates`",
+         `disabled_units`, `users`, `environment`, `aliases`, `first_start`, `collect`, `version`, `upgrades`, `templates`",
     );
     check_refused(
         "[machines.node1]\nmemory_mib = \"256\"\n",

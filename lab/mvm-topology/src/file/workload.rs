@@ -1,6 +1,6 @@
 //! The sections `workload` and `faults` of topology files and compose files.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use mvm_check_core::checkers::Level;
 use mvm_fault_core::{ChoiceError, FaultChoice, NemesisKind, OperationName, UnknownKind};
@@ -13,6 +13,7 @@ use crate::{
     definition::{Selection, consistency},
     exits::Exits,
     faults::{FaultMachines, FaultSection},
+    limits::{FAULT_INTERVAL_RANGE, RECORDS_MAX, VALUE_BYTES_MAX, VALUE_BYTES_MIN},
     log_pattern::LogPattern,
     operations::{DeclaredFaults, Membership, Operation},
     workload::{
@@ -36,8 +37,6 @@ const DEFAULT_PORTS: [(&str, u16); 5] = [
     ("mysql", 3306),
     ("queue", 3020),
 ];
-const FAULT_INTERVAL_RANGE: RangeInclusive<Duration> =
-    Duration::from_secs(1)..=Duration::from_secs(3600);
 
 /// The `faults` section.
 #[derive(Default, Deserialize, JsonSchema)]
@@ -188,11 +187,14 @@ pub(crate) struct WorkloadTable {
     /// Whether the polls of a stream may ask the server for progress marks. Default: true.
     request_progress: Option<bool>,
     /// The number of records to store before the faults. Default: none, or 20 with value_bytes.
-    #[serde(default, deserialize_with = "bounded::<_, 1, 10_000_000>")]
+    #[serde(default, deserialize_with = "bounded::<_, 1, RECORDS_MAX>")]
     #[schemars(range(min = 1, max = 10_000_000))]
     preload: Option<u32>,
     /// The size of each record in bytes. Default: 1024.
-    #[serde(default, deserialize_with = "bounded::<_, 16, 524_288>")]
+    #[serde(
+        default,
+        deserialize_with = "bounded::<_, VALUE_BYTES_MIN, VALUE_BYTES_MAX>"
+    )]
     #[schemars(range(min = 16, max = 524_288))]
     value_bytes: Option<u32>,
     /// The number of clients, from 1 to 100. Default: 10, or two per machine if that is more. For test commands, the number that run at a time. Default: 4.

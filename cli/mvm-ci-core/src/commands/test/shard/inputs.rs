@@ -1,17 +1,12 @@
 //! The flags and files that must be the same in all shards of a hunt. None of them has a path of
 //! the host, because each host may have its checkout elsewhere.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, fs, path::Path};
 
-use mvm_lab_core::container::images::Source;
 use mvm_machine_core::cache::Cache;
 use mvm_suite::hunt::Hashes;
 use mvm_text::duration::show;
-use mvm_topology::{ClientPlan, Content, Driver, GuestContent, Topology};
+use mvm_topology::{ClientPlan, PathRole, WorkloadSection};
 
 use crate::{cli::TestArgs, commands::workload::Test};
 
@@ -57,7 +52,22 @@ pub(super) fn hashes(test: &Test, path: &Path, kernel: Option<&Path>, cache: &Ca
         let extension = file.extension().unwrap_or_default();
         SOURCES.iter().any(|source| extension == *source)
     });
-    let mut files = BTreeSet::from_iter(sources.chain(named_files(topology)));
+    let mut files = BTreeSet::from_iter(sources);
+    for (role, path) in topology.paths() {
+        match role {
+            // The index of a layout has the digests of its images. Bare names are in `PATH`.
+            PathRole::Image if path.components().count() > 1 => {
+                files.extend([path.join("index.json"), path]);
+            }
+            PathRole::Copied => files.extend([path]),
+            PathRole::Image | PathRole::Script | PathRole::ClientDirectory | PathRole::Unused => {}
+        }
+    }
+    if let Some(section) = topology.workload.as_ref().and_then(WorkloadSection::client)
+        && let ClientPlan::Program(words) = &section.client
+    {
+        files.extend(words.iter().map(|word| section.folder.join(word)));
+    }
     files.extend(test.files.iter().cloned().chain(kernel.map(Path::to_owned)));
     files.extend(test.compose_inputs.iter().cloned());
     // This program is compared by itself, under any name.
@@ -85,58 +95,4 @@ pub(super) fn hashes(test: &Test, path: &Path, kernel: Option<&Path>, cache: &Ca
         }
     }
     hashes
-}
-
-/// Returns the paths of the host that a topology names.
-fn named_files(topology: &Topology) -> Vec<PathBuf> {
-    let programs = topology
-        .image
-        .programs
-        .iter()
-        .filter(|name| name.contains('/'));
-    let mut files = Vec::from_iter(programs.map(PathBuf::from));
-    files.extend(
-        topology
-            .image
-            .renamed_programs
-            .iter()
-            .map(|(host, _)| host.clone()),
-    );
-    if let Some(workload) = &topology.workload
-        && let Driver::Clients(section) = &workload.driver
-        && let ClientPlan::Program(words) = &section.client
-    {
-        files.extend(words.iter().map(|word| section.folder.join(word)));
-    }
-    let upgrades = topology
-        .machines
-        .iter()
-        .flat_map(|machine| &machine.upgrades);
-    for machine in upgrades
-        .map(|upgrade| &upgrade.config)
-        .chain(&topology.machines)
-    {
-        if let Some(container) = &machine.container
-            && let Ok(source) = container.image.parse::<Source>()
-            && let Some(path) = source.path()
-        {
-            // An archive, or a layout, whose index has the digests of its images.
-            files.extend([path.to_owned(), path.join("index.json")]);
-        }
-        for file in machine.provision.files.values() {
-            if let GuestContent::Host(path) = &file.content {
-                files.push(path.clone());
-            }
-        }
-        for mount in machine
-            .container
-            .iter()
-            .flat_map(|container| &container.mounts)
-        {
-            if let Content::Host(path) = &mount.content {
-                files.push(path.clone());
-            }
-        }
-    }
-    files
 }
