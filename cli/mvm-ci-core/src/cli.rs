@@ -13,6 +13,7 @@ mod job_file;
 mod lab;
 mod machine_job;
 mod node;
+mod pack;
 mod schedule;
 mod shard;
 mod value;
@@ -59,6 +60,7 @@ pub use self::{
     lab::{AcceleratorArg, ConsoleArgs, LabArgs, RunArgs, SshArgs, UpArgs},
     machine_job::{CheckoutArg, MachineArgs, NetworkArg},
     node::NodeArgs,
+    pack::{PackArgs, TrustArgs},
     schedule::{AddScheduleArgs, OneScheduleArgs, ScheduleArgs, ScheduleCommand},
     shard::{MergeArgs, ShardArg, ShardArgs},
     value::TimeArg,
@@ -154,6 +156,8 @@ pub enum Command {
     Worker(WorkerArgs),
     /// Combines the shards of a hunt into one verdict and report
     Merge(MergeArgs),
+    /// Packs a failed run and its inputs into one file, which replays on another host
+    Pack(PackArgs),
 }
 
 /// Flags of `mvm-ci serve`. All but `restore` and `replace` are also configuration keys and

@@ -28,8 +28,8 @@ pub use mvm_ci_core::cli::{
     DoctorArgs, DrainArgs, EngineArgs, FetchArgs, FlowArgs, FlowCommand, FlowUpArgs, GenerateArgs,
     GenerateTarget as Generated, ImageListArgs, LabArgs, ListArgs, ListFlowArgs, LogArgs,
     LogFormat, ModuleRef, NodeArgs, OneFlowArgs, OneJobArgs, OneNodeArgs, OneScheduleArgs,
-    ReplayArgs, ReportArgs, RetryFlowArgs, RunArgs, SendArgs, ShrinkArgs, SshArgs, StartArgs,
-    StartWhat, TimeArg as When, WaitArgs, WorkArgs,
+    ReplayArgs, ReportArgs, RetryFlowArgs, RunArgs, SendArgs, SshArgs, StartArgs, StartWhat,
+    TimeArg as When, WaitArgs, WorkArgs,
 };
 use mvm_node::{
     auth::Scope,
@@ -80,12 +80,20 @@ released_args! {
     } defaults [deterministic, shards, compose]
 
     /// Arguments of `mvm-ci replay`.
-    struct ReplayRunArgs without ["until"] {
+    struct ReplayRunArgs without ["until", "recorded", "trust"] {
         folder: PathBuf = required,
         test: Option<PathBuf> = optional,
         json: bool = required,
         run: RunArgs = nested,
-    } defaults [until]
+    } defaults [until, recorded, pack]
+
+    /// Arguments of `mvm-ci shrink`.
+    struct ShrinkArgs without ["json", "trust"] {
+        folder: PathBuf = required,
+        test: Option<PathBuf> = optional,
+        time: Duration = required,
+        run: RunArgs = nested,
+    } defaults [json, pack]
 
     /// Arguments of `mvm-ci repl`.
     struct ReplArgs {

@@ -13,11 +13,11 @@ use super::{LATEST, lab::RunsArgs};
 Commands run in a copy of the machines, which the next move discards."
 )]
 pub struct DebugArgs {
-    /// The directory of a deterministic run, or a directory of runs to take the latest failed run
-    /// from; `latest` takes it from --runs
+    /// A run directory, a pack, or a directory of runs to take the latest failed run from;
+    /// `latest` takes it from --runs
     #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
-    /// Path of the test, if the run was on another host [default: the recorded path]
+    /// Uses today's files of the test at this path [default: the run's recorded inputs]
     #[arg(long, value_name = "DIR")]
     pub test: Option<PathBuf>,
     /// Path of the run's custom kernel, if the run was on another host [default: the recorded path]
@@ -26,4 +26,10 @@ pub struct DebugArgs {
     /// The location of run directories.
     #[command(flatten)]
     pub runs: RunsArgs,
+    /// Writes the result to standard output as a line of JSON
+    #[arg(long)]
+    pub json: bool,
+    /// The restrictions of a pack.
+    #[command(flatten)]
+    pub pack: super::TrustArgs,
 }

@@ -8,7 +8,8 @@ const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Run tests",
         &[
-            "init", "test", "merge", "demo", "replay", "shrink", "explain", "report", "check",
+            "init", "test", "merge", "demo", "replay", "shrink", "explain", "pack", "report",
+            "check",
         ],
     ),
     (

@@ -203,8 +203,8 @@ pub(crate) const LATEST: &str = "latest";
 /// Flags of `mvm-ci replay`.
 #[derive(Debug, Args)]
 pub struct ReplayRunArgs {
-    /// The run folder of a workload or of a deterministic run, or a folder of runs to take the
-    /// latest failed run from; `latest` takes it from --runs
+    /// A run directory, a pack, or a directory of runs to take the latest failed run from;
+    /// `latest` takes it from --runs
     #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
     /// Path of the test, if the run was on another host [default: the recorded path]
@@ -220,17 +220,23 @@ pub struct ReplayRunArgs {
     /// `mvm-ci ssh`
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     pub until: Option<Duration>,
+    /// Tests the inputs that the run has kept, instead of today's files; the default for a pack
+    #[arg(long, conflicts_with_all = ["test", "kernel"])]
+    pub recorded: bool,
+    /// The restrictions of a pack.
+    #[command(flatten)]
+    pub pack: super::TrustArgs,
 }
 
 /// Flags of `mvm-ci shrink`.
 #[derive(Debug, Args)]
 #[command(after_help = super::codes(SHRINK_EXIT_CODES))]
 pub struct ShrinkArgs {
-    /// The run folder of a workload that failed, or a folder of runs to take the latest failed run
-    /// from; `latest` takes it from --runs
+    /// A run directory, a pack, or a directory of runs to take the latest failed run from;
+    /// `latest` takes it from --runs
     #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
-    /// Path of the test, if the run was on another host [default: the recorded path]
+    /// Uses today's files of the test at this path [default: the run's recorded inputs]
     #[arg(long, value_name = "DIR")]
     pub test: Option<PathBuf>,
     /// Time limit for the search; Ctrl-C ends it sooner, and keeps the smallest schedule so far
@@ -239,17 +245,23 @@ pub struct ShrinkArgs {
     /// Lab settings.
     #[command(flatten)]
     pub run: RunArgs,
+    /// Writes the result to standard output as a line of JSON
+    #[arg(long)]
+    pub json: bool,
+    /// The restrictions of a pack.
+    #[command(flatten)]
+    pub pack: super::TrustArgs,
 }
 
 /// Flags of `mvm-ci explain`.
 #[derive(Debug, Args)]
 #[command(after_help = super::codes(EXPLAIN_EXIT_CODES))]
 pub struct ExplainArgs {
-    /// The directory of a deterministic run that failed, or a directory of runs to take the latest
-    /// such run from; `latest` takes it from --runs
+    /// A run directory, a pack, or a directory of runs to take the latest failed run from;
+    /// `latest` takes it from --runs
     #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
-    /// Path of the test, if the run was on another host [default: the recorded path]
+    /// Uses today's files of the test at this path [default: the run's recorded inputs]
     #[arg(long, value_name = "DIR")]
     pub test: Option<PathBuf>,
     /// Time limit for the search; Ctrl-C ends it sooner, and keeps the results so far
@@ -264,6 +276,9 @@ pub struct ExplainArgs {
     /// Lab settings.
     #[command(flatten)]
     pub run: RunArgs,
+    /// The restrictions of a pack.
+    #[command(flatten)]
+    pub pack: super::TrustArgs,
 }
 
 /// Flags of `mvm-ci client`.

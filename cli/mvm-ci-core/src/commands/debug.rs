@@ -18,7 +18,10 @@ use mvm_script::{Debugger, ScriptError};
 use mvm_text::quoted;
 use mvm_verdict::Code;
 
-use super::{latest, replay::RunRoot, run};
+use super::{
+    past_run::{Files, Opening, PastRun, RunRoot},
+    run,
+};
 use crate::{
     cli::{AcceleratorArg, DebugArgs, RunArgs},
     command_error::{CommandError, CommandResult, exit_code},
@@ -55,10 +58,18 @@ pub(super) async fn debug(arguments: DebugArgs) -> CommandResult<ExitCode> {
         runs: arguments.runs,
     };
     let is_deterministic = |folder: &Path| folder.join(RECORD).exists();
-    let folder = latest::run_folder(&arguments.folder, &lab, false, is_deterministic)?;
+    let opening = Opening {
+        test: arguments.test.as_deref(),
+        files: Files::Kept,
+        trust: arguments.pack.trust,
+        json: arguments.json,
+        fits: is_deterministic,
+    };
+    let past = PastRun::open(&arguments.folder, &lab, opening)?;
+    let folder = past.folder.clone();
     let original = read(&folder)?;
     let replays = &Replays {
-        root: RunRoot::load(&original, &folder, arguments.test.as_deref(), None)?,
+        root: past.root(&original, None)?,
         original,
         kernel: lab.kernel,
         states: SavedStates::new(),

@@ -7,7 +7,6 @@ use std::{
 };
 
 use mvm_lab_core::{
-    container::images,
     fault::{FaultChoice, NemesisKind},
     lab::StartBy,
     runner::{Report, RunOptions},
@@ -22,7 +21,7 @@ use mvm_workload_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{replay, workload::Test};
+use super::workload::Test;
 use crate::command_error::{CommandResult, exit_code};
 
 /// A deterministic run or replay is not possible as requested.
@@ -54,7 +53,7 @@ exit_code!(USAGE for DeterministicError);
 /// The settings that determine a run, in addition to its seed and input files.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RunRecipe {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     selection: Selection,
     workload: Option<String>,
     faults: Option<FaultChoice>,
@@ -70,7 +69,7 @@ pub(super) struct RunRecipe {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dequeues: Option<Dequeues>,
     cold: bool,
-    kernel: Option<PathBuf>,
+    pub(super) kernel: Option<PathBuf>,
 }
 
 impl RunRecipe {
@@ -109,13 +108,13 @@ impl RunRecipe {
         })
     }
 
-    /// Loads the test of the run in `folder`. It may be at another path on this host.
-    pub(super) fn load(&self, folder: &Path, path: Option<&Path>) -> CommandResult<Test> {
+    /// Returns the request that the test was loaded with.
+    pub(super) fn request(&self) -> Request {
         let kind = self
             .workload
             .as_deref()
             .and_then(WorkloadSection::kind_named);
-        let request = Request {
+        Request {
             selection: Selection {
                 kind,
                 ..self.selection.clone()
@@ -136,10 +135,7 @@ impl RunRecipe {
                     leader_change,
                 }),
             ..Request::default()
-        };
-        let path = path.unwrap_or(&self.path);
-        replay::check_test(path, &request.selection)?;
-        Test::load(path, request, false, &images::read_digests(folder)?)
+        }
     }
 
     /// Applies the recorded boot mode, and the recorded kernel unless `--kernel` overrides it.
@@ -156,7 +152,12 @@ impl RunRecipe {
 }
 
 /// Runs a test on virtual time. The plan gets the test, and a replay the path of its original.
-pub(super) async fn run(test: &Test, options: RunOptions, mut plan: Plan) -> CommandResult<Report> {
+pub(super) async fn run(
+    test: &Test,
+    mut options: RunOptions,
+    mut plan: Plan,
+) -> CommandResult<Report> {
+    options.inputs = test.inputs.clone();
     let recipe = test.recipe.clone();
     let recipe = RunRecipe {
         cold: options.start == StartBy::ColdBoot,

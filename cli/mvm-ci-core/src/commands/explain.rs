@@ -32,9 +32,8 @@ use mvm_workload_core::record::Record;
 use serde::Serialize;
 
 use super::{
-    latest,
-    replay::{self, RunRoot},
-    run,
+    past_run::{Files, Opening, PastRun, RunRoot},
+    replay, run,
 };
 use crate::{
     cli::ExplainArgs,
@@ -95,18 +94,21 @@ struct Explainer<'a> {
 
 pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<ExitCode> {
     let is_deterministic = |folder: &Path| matches!(OriginalRun::read(folder), Ok(Some(_)));
-    arguments.folder = latest::run_folder(
-        &arguments.folder,
-        &arguments.run,
-        arguments.json,
-        is_deterministic,
-    )?;
+    let opening = Opening {
+        test: arguments.test.as_deref(),
+        files: Files::Kept,
+        trust: arguments.pack.trust,
+        json: arguments.json,
+        fits: is_deterministic,
+    };
+    let past = PastRun::open(&arguments.folder, &arguments.run, opening)?;
+    arguments.folder.clone_from(&past.folder);
     let folder = &arguments.folder;
     let original = OriginalRun::read(folder)?
         .ok_or_else(|| Refusal::NotDeterministic(quoted(folder.display()).to_string()))?;
     let end = original.duration().filter(|_| has_failed(folder));
     let mut samples = Samples::new(milliseconds(end.ok_or(Refusal::NotFailed)?));
-    let root = RunRoot::load(&original, folder, arguments.test.as_deref(), None)?;
+    let root = past.root(&original, None)?;
     let runs = scratch::folder().context("could not create a temporary directory")?;
     let explainer = Explainer {
         arguments: &arguments,

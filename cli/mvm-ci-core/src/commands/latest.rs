@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::run;
 use crate::{
-    cli::{LATEST, RunArgs},
+    cli::LATEST,
     command_error::{CommandResult, exit_code},
 };
 
@@ -36,13 +36,13 @@ exit_code!(USAGE for NoRun);
 /// latest failed run there that `fits`.
 pub(super) fn run_folder(
     named: &Path,
-    arguments: &RunArgs,
+    runs: &Path,
     json: bool,
     fits: fn(&Path) -> bool,
 ) -> CommandResult<PathBuf> {
     let runs = match named {
         _ if can_be_replayed(named) => return Ok(named.to_owned()),
-        _ if named == LATEST => &arguments.runs.runs,
+        _ if named == LATEST => runs,
         _ if runs_in(named).next().is_some() => named,
         _ => return Ok(named.to_owned()),
     };

@@ -23,6 +23,8 @@ mod logging;
 mod members;
 mod one_shot;
 mod output;
+mod pack;
+mod past_run;
 mod progress;
 mod qemu_opts;
 mod repl;
@@ -111,6 +113,9 @@ fn dispatch(command: Command) -> CommandResult<ExitCode> {
         Command::Console(arguments) => Plain.run(attach::console(arguments)),
         Command::Doctor(arguments) => Plain.run(doctor::doctor(arguments)),
         Command::Merge(arguments) => Plain.run(async { test::merge(&arguments) }),
+        Command::Pack(arguments) => Plain.run(result::finish("pack", arguments.json, async {
+            pack::pack(&arguments)
+        })),
         Command::Report(arguments) => Plain.run(async { report::report(&arguments) }),
         Command::Generate(arguments) => Plain.run(async { generate::generate(&arguments) }),
         Command::Token(command) => Plain.run(async { token::token(command) }),

@@ -8,7 +8,7 @@ use std::{
 use crate::{cli::ReportArgs, command_error::CommandResult};
 
 pub(super) fn report(arguments: &ReportArgs) -> CommandResult<ExitCode> {
-    let path = mvm_report::write(&arguments.run_folder)?;
+    let path = mvm_report::write(&super::pack::unpacked_by_default(&arguments.run_folder)?)?;
     writeln!(io::stdout(), "{}", path.display())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,17 +1,23 @@
 //! Reads tests for the loader of `mvm-suite`, and runs the built-in clients.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
 };
 
-use mvm_lab_core::{container::images, scenario::Scenario};
+use mvm_lab_core::{
+    container::images,
+    inputs::{Inputs, RecordedInputs, TestFiles},
+    runner::{self, Report, RunOptions},
+    scenario::Scenario,
+};
 use mvm_selftest::bring_program;
 use mvm_suite::{LoadError, Wanted};
 use mvm_text::listed;
-use mvm_topology::{Definition, Selection};
+use mvm_topology::{Definition, Selection, WorkloadKind};
 use mvm_workload_core::{
     clients,
     spec::{Request, Spec, SpecError},
@@ -66,6 +72,8 @@ pub(super) struct Test {
     pub(super) files: Vec<PathBuf>,
     /// See [`Definition::compose_inputs`].
     pub(super) compose_inputs: Vec<PathBuf>,
+    /// What its runs keep, or were given.
+    pub(super) inputs: Inputs,
     workload: Option<Spec>,
     tried: OnceCell<Result<(), String>>,
 }
@@ -78,6 +86,7 @@ impl From<Scenario> for Test {
             recipe: None,
             files: Vec::new(),
             compose_inputs: Vec::new(),
+            inputs: Inputs::None,
             workload: None,
             tried,
         }
@@ -92,10 +101,11 @@ impl Test {
         needs_workload: bool,
         digests: &BTreeMap<String, String>,
     ) -> CommandResult<Test> {
-        let program = std::env::current_exe().context("could not find this program's own file")?;
+        let definitions = RefCell::new(Vec::new());
         let read_pinned = |selection: &Selection| -> CommandResult<Definition> {
             let mut test = read(path, selection)?;
             test.topology.pin_images(digests);
+            definitions.borrow_mut().push(test.clone());
             Ok(test)
         };
         let test = read_pinned(&request.selection)?;
@@ -114,7 +124,6 @@ impl Test {
                 listed(digests.keys())
             );
         }
-        let compose_inputs = test.compose_inputs.clone();
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let Selection {
             files, env_files, ..
@@ -130,20 +139,83 @@ impl Test {
                 .filter(|file| file.is_file())
                 .cloned(),
         );
-        (request.test, request.program) = (absolute(path).to_string_lossy().into_owned(), program);
+        let mut test = Test::of(test, &absolute(path), request, needs_workload, &read_pinned)?;
+        test.files.clone_from(&files);
+        let definitions = definitions.into_inner();
+        test.inputs = Inputs::Live {
+            test: Arc::new(TestFiles { definitions, files }),
+            original: None,
+        };
+        Ok(test)
+    }
+
+    /// Loads the test that a run has kept. It was at `path`, which is not read.
+    pub(super) fn recorded(
+        inputs: &Arc<RecordedInputs>,
+        path: &Path,
+        request: Request,
+        needs_workload: bool,
+    ) -> CommandResult<Test> {
+        let TestFiles { definitions, files } = inputs.test();
+        // Only the loader's choice of test commands reads a test again.
+        let read = |selection: &Selection| -> CommandResult<Definition> {
+            let definition = match selection.kind {
+                Some(WorkloadKind::Commands) => definitions.last(),
+                _ => definitions.first(),
+            };
+            Ok(definition.ok_or(NoWorkload)?.clone())
+        };
+        Ok(Test {
+            files: files.clone(),
+            inputs: Inputs::Recorded(Arc::clone(inputs)),
+            // Its client has worked, and a trial would run it on the host.
+            workload: None,
+            ..Test::of(
+                read(&request.selection)?,
+                path,
+                request,
+                needs_workload,
+                &read,
+            )?
+        })
+    }
+
+    fn of(
+        test: Definition,
+        path: &Path,
+        mut request: Request,
+        needs_workload: bool,
+        reread: &dyn Fn(&Selection) -> CommandResult<Definition>,
+    ) -> CommandResult<Test> {
+        let program = std::env::current_exe().context("could not find this program's own file")?;
+        let compose_inputs = test.compose_inputs.clone();
+        (request.test, request.program) = (path.to_string_lossy().into_owned(), program);
         let wanted = if needs_workload {
             Wanted::Workload
         } else {
             Wanted::Any
         };
-        let test = mvm_suite::Test::load(test, request, wanted, &read_pinned)?;
+        let test = mvm_suite::Test::load(test, request, wanted, reread)?;
         Ok(Test {
             recipe: Some(RunRecipe::of(path, &test.request)),
-            files,
             compose_inputs,
             workload: test.workload,
             ..test.scenario.into()
         })
+    }
+
+    /// Makes its runs say which files differ from those of the run in `folder`.
+    pub(super) fn replaying(mut self, folder: &Path) -> Test {
+        if let Inputs::Live { original, .. } = &mut self.inputs {
+            *original = Some(folder.to_owned());
+        }
+        self
+    }
+
+    /// Runs it on the host's clock.
+    pub(super) async fn run(&self, mut options: RunOptions) -> CommandResult<Report> {
+        options.inputs = self.inputs.clone();
+        Ok(runner::run(&self.scenario, options).await?)
     }
 
     /// Tries the workload's client, once, so that its mistakes show before images are built and

@@ -75,7 +75,9 @@ enum CheckOutcome {
 }
 
 pub(super) fn check(flags: &CheckArgs) -> CommandResult<ExitCode> {
-    let files = input::files(&flags.histories)?;
+    let paths = flags.histories.iter();
+    let paths = paths.map(|path| super::pack::unpacked_by_default(path));
+    let files = input::files(&paths.collect::<CommandResult<Vec<_>>>()?)?;
     if let Some(path) = &flags.html {
         input::check_page_path(path, &files).map_err(|error| PageError {
             path: path.clone(),

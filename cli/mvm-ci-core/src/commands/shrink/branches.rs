@@ -11,14 +11,14 @@ use mvm_workload_core::{
     record::Record,
 };
 
-use super::super::replay::RunRoot;
-use crate::{cli::ShrinkArgs, command_error::CommandResult};
+use super::super::past_run::PastRun;
+use crate::command_error::CommandResult;
 
 /// Candidates start at branch points, where states are saved at any interval.
 const SAVE_EVERY: Duration = Duration::from_secs(3600);
 
 pub(super) struct CandidateBranches<'a> {
-    arguments: &'a ShrinkArgs,
+    past: &'a PastRun,
     states: SavedStates,
     best: OriginalRun,
     /// The workload of `best`.
@@ -26,9 +26,9 @@ pub(super) struct CandidateBranches<'a> {
 }
 
 impl<'a> CandidateBranches<'a> {
-    pub(super) fn new(arguments: &'a ShrinkArgs, best: OriginalRun, record: Record) -> Self {
+    pub(super) fn new(past: &'a PastRun, best: OriginalRun, record: Record) -> Self {
         Self {
-            arguments,
+            past,
             states: SavedStates::new(),
             best,
             record,
@@ -100,8 +100,7 @@ impl<'a> CandidateBranches<'a> {
         options: RunOptions,
         plan: Plan,
     ) -> CommandResult<Report> {
-        let (folder, test) = (&self.arguments.folder, self.arguments.test.as_deref());
-        let root = RunRoot::load(&self.best, folder, test, clients)?;
+        let root = self.past.root(&self.best, clients)?;
         root.run(options, plan).await
     }
 }

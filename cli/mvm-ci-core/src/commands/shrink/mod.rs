@@ -29,7 +29,11 @@ use mvm_workload_core::{
 };
 
 use self::branches::CandidateBranches;
-use super::{latest, replay, run};
+use super::{
+    latest,
+    past_run::{Files, Opening, PastRun},
+    replay, run,
+};
 use crate::{
     cli::ShrinkArgs,
     command_error::{CommandResult, exit_code},
@@ -60,6 +64,7 @@ enum StopReason {
 
 struct Shrinker<'a> {
     arguments: &'a ShrinkArgs,
+    past: &'a PastRun,
     record: Record,
     /// Set if the original run was deterministic, in which case the candidates are too.
     branches: Option<CandidateBranches<'a>>,
@@ -73,13 +78,20 @@ struct Shrinker<'a> {
     smallest: PathBuf,
 }
 
-pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode> {
+pub(super) async fn shrink(arguments: ShrinkArgs) -> CommandResult<ExitCode> {
     // A script may fail although its workload has passed.
     let has_violation = |folder: &Path| Record::read(folder).is_ok_and(|run| run.has_failure());
-    arguments.folder = latest::run_folder(&arguments.folder, &arguments.run, false, has_violation)?;
-    let record = replay::read(&arguments.folder, arguments.test.as_deref())?;
-    let original = OriginalRun::read(&arguments.folder)?;
-    let branches = original.map(|run| CandidateBranches::new(&arguments, run, record.clone()));
+    let opening = Opening {
+        test: arguments.test.as_deref(),
+        files: Files::Kept,
+        trust: arguments.pack.trust,
+        json: arguments.json,
+        fits: has_violation,
+    };
+    let past = PastRun::open(&arguments.folder, &arguments.run, opening)?;
+    let record = past.record()?;
+    let original = OriginalRun::read(&past.folder)?;
+    let branches = original.map(|run| CandidateBranches::new(&past, run, record.clone()));
     let search = match branches {
         Some(_) => Search::exact,
         None => Search::new,
@@ -98,6 +110,7 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode>
         misses: 0,
         is_exact: None,
         arguments: &arguments,
+        past: &past,
         search: search(Case {
             faults: record.faults.clone(),
             clients: record.clients,
@@ -108,9 +121,11 @@ pub(super) async fn shrink(mut arguments: ShrinkArgs) -> CommandResult<ExitCode>
             ..record
         },
         ending: StopReason::Finished,
-        smallest: arguments.folder.clone(),
+        smallest: past.folder.clone(),
     };
-    replay::load(&shrinker.record)?.try_client().await?;
+    if shrinker.branches.is_none() {
+        past.load(&shrinker.record)?.try_client().await?;
+    }
     let searched = async {
         shrinker.search().await?;
         shrinker.confirm().await
@@ -282,7 +297,7 @@ impl Shrinker<'_> {
         };
         let options = self.options(Box::new(|_| {}));
         let report = match &self.branches {
-            None => replay::replay_workload(&record, options).await?,
+            None => self.past.run(&record, options).await?,
             Some(branches) if self.search.is_reproduced() => {
                 branches.run(&record, None, options).await?
             }

@@ -17,8 +17,9 @@ use mvm_verdict::{Code, Evidence, Policy, Scope, Verdict, decide};
 use parking_lot::Mutex;
 
 use super::super::{
-    deterministic::{self, RunRecipe},
-    latest, run,
+    latest,
+    past_run::{Files, Opening, PastRun},
+    run,
 };
 use crate::{
     cli::TestArgs,
@@ -155,18 +156,24 @@ impl<'a> Confirmation<'a> {
         folder: &Path,
         listener: Listener,
     ) -> CommandResult<Report> {
-        let test = RunRecipe::read(&original, folder)?.load(folder, None)?;
+        let opening = Opening {
+            test: None,
+            files: Files::Current,
+            trust: false,
+            json: self.arguments.json,
+            fits: |_| true,
+        };
+        let root = PastRun::open(folder, &self.arguments.run, opening)?.root(&original, None)?;
         let command = vec!["replay".to_owned(), OWN_FOLDER.to_owned()];
         let options = RunOptions {
             runs: folder.parent().unwrap_or(folder).to_owned(),
-            seed: Some(original.seed()),
             ..run::options(&self.arguments.run, command, listener)
         };
         let plan = Plan {
             original: Some(original),
             ..Plan::default()
         };
-        deterministic::run(&test, options, plan).await
+        root.run(options, plan).await
     }
 
     fn note(&self, what: &str) -> CommandResult<()> {

@@ -210,7 +210,7 @@ impl<'a> Episodes<'a> {
                 .await?
         } else {
             options.seed = Some(setup.episode_seed(number));
-            let report = runner::run(&test.scenario, options).await?;
+            let report = test.run(options).await?;
             (report.conclusion.is_spoiled(), report)
         };
         Ok(Attempt {

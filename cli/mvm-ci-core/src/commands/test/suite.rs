@@ -16,7 +16,7 @@ use mvm_lab_core::{
     event::Listener,
     interrupts::{Interrupt, Interrupts},
     report::{self, Junit, PrefixWriter},
-    runner::{self, KeepRunning, Report, RunOptions},
+    runner::{KeepRunning, Report, RunOptions},
     scenario::Scenario,
     seed::Seed,
 };
@@ -230,7 +230,7 @@ impl Suite<'_> {
         if self.arguments.deterministic {
             deterministic::run(test, options, Default::default()).await
         } else {
-            Ok(runner::run(&test.scenario, options).await?)
+            test.run(options).await
         }
     }
 

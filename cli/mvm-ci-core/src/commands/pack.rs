@@ -1,0 +1,185 @@
+//! `mvm-ci pack`, and the unpacking for the commands that take a run.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Write as _,
+    fs::{self, File},
+    io,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
+};
+
+use mvm_inputs::{
+    INDEX, Index, Store,
+    credentials::{Concern, concern},
+    pack::{self, EXTENSION, Item},
+};
+use mvm_lab_core::{control::POINTER, run_folder::shell_line, runs_directory};
+use mvm_machine_core::cache::Cache;
+use mvm_text::{counted, quoted};
+use serde_json::json;
+
+use super::{latest, result::CommandOutcome, run};
+use crate::{
+    cli::PackArgs,
+    command_error::{CommandResult, ErrorContext as _, exit_code},
+};
+
+/// Directories whose files are counted instead of listed.
+const SUMMED: [&str; 3] = ["run/", "/usr/", "/lib/"];
+
+#[derive(Debug, thiserror::Error)]
+enum PackError {
+    #[error(
+        "could not pack {}: it has no {INDEX}; only a run that did not pass keeps its inputs",
+        quoted(.0.display())
+    )]
+    NoInputs(PathBuf),
+    #[error(
+        "could not pack the run: this cache lacks {}; pack it where it ran, or pack a replay",
+        quoted(.0)
+    )]
+    Missing(String),
+    #[error("could not write {}: it exists, and is not a pack", quoted(.0.display()))]
+    Occupied(PathBuf),
+    #[error("could not unpack {}", quoted(.0.display()))]
+    Unpack(PathBuf, #[source] io::Error),
+}
+
+exit_code!(USAGE for PackError);
+
+pub(super) fn pack(arguments: &PackArgs) -> CommandResult<CommandOutcome> {
+    let (runs, json) = (&arguments.runs.runs, arguments.json);
+    let has_inputs = |folder: &Path| folder.join(INDEX).exists();
+    let folder = latest::run_folder(&unpacked(&arguments.folder, runs)?, runs, json, has_inputs)?;
+    if !has_inputs(&folder) {
+        return Err(PackError::NoInputs(folder).into());
+    }
+    let (folder, store) = (folder.canonicalize()?, Store::new(Cache::for_user()?));
+    let index = Index::read(&folder)?.ok_or_else(|| PackError::NoInputs(folder.clone()))?;
+    if let Some(name) = index.missing(&store).first() {
+        return Err(PackError::Missing((*name).to_owned()).into());
+    }
+    let name = Path::new(folder.file_name().unwrap_or_default()).with_added_extension(EXTENSION);
+    let output = match &arguments.output {
+        Some(directory) if directory.is_dir() => directory.join(name),
+        file => file.clone().unwrap_or(name),
+    };
+    let is_free = output
+        .metadata()
+        .map_or(true, |it| it.is_file() && it.len() == 0);
+    if !is_free && !pack::is_pack(&output) {
+        return Err(PackError::Occupied(output).into());
+    }
+    let items = pack::items(&folder, &index, &store)?;
+    let warnings = warnings(&items, &index)?;
+    let bytes = write(&items, &output)
+        .with_context(|| format!("could not write {}", quoted(output.display())))?;
+    let mut text = listing(&items);
+    text.extend(warnings.iter().map(|it| format!("warning: {it}\n")));
+    let file = output.to_string_lossy().into_owned();
+    let files = items
+        .iter()
+        .map(|it| json!({"name": it.name, "bytes": it.bytes}));
+    let (file, size) = (shell_line(&[file]), size(bytes));
+    let _ = writeln!(
+        text,
+        "wrote {file} ({size}); to open it: mvm-ci replay {file}"
+    );
+    run::print_text(json, &text)?;
+    Ok(CommandOutcome::new(0)
+        .with_folder(&folder)
+        .with_path("file", &output)
+        .with("files", Vec::from_iter(files))
+        .with("warnings", warnings))
+}
+
+fn write(items: &[Item], output: &Path) -> io::Result<u64> {
+    let part = tempfile::Builder::new()
+        .permissions(fs::Permissions::from_mode(0o666))
+        .tempfile_in(std::path::absolute(output)?.with_file_name(""))?;
+    pack::write(items, &part)?;
+    part.as_file().sync_all()?;
+    Ok(part.persist(output)?.metadata()?.len())
+}
+
+fn warnings(items: &[Item], index: &Index) -> io::Result<Vec<String>> {
+    let left_out = index.left_out.iter();
+    let mut warnings = Vec::from_iter(left_out.map(|it| format!("not kept: {}", quoted(it))));
+    for item in items {
+        let name = quoted(&item.name);
+        warnings.extend(concern(&item.name, &item.source)?.map(|found| match found {
+            Concern::Credentials => format!("{name} may have credentials"),
+            Concern::Core => format!("{name} is a core, with any secrets of its process"),
+        }));
+    }
+    Ok(warnings)
+}
+
+fn listing(items: &[Item]) -> String {
+    let mut rows = BTreeMap::<&str, (u64, usize)>::new();
+    for item in items {
+        let directory = SUMMED.into_iter().find(|it| item.name.starts_with(it));
+        let row = rows.entry(directory.unwrap_or(&item.name)).or_default();
+        *row = (row.0 + item.bytes, row.1 + 1);
+    }
+    let mut text = String::new();
+    for (name, (bytes, files)) in rows {
+        let _ = write!(
+            text,
+            "{:>10}  {}",
+            size(bytes),
+            name.replace(char::is_control, "?")
+        );
+        if SUMMED.contains(&name) {
+            let _ = write!(text, " ({})", counted(files, "file", "files"));
+        }
+        text.push('\n');
+    }
+    text + "images and other binary files are not searched for credentials\n"
+}
+
+fn size(bytes: u64) -> String {
+    match bytes.div_ceil(1 << 10) {
+        kib @ ..1024 => format!("{kib} KiB"),
+        kib => format!("{:.1} MiB", kib as f64 / 1024.0),
+    }
+}
+
+/// Returns `named`, or if it is a pack, its run directory in `runs`.
+pub(super) fn unpacked(named: &Path, runs: &Path) -> CommandResult<PathBuf> {
+    if !pack::is_pack(named) {
+        return Ok(named.to_owned());
+    }
+    let folder = unpack(named, runs, Cache::for_user()?);
+    Ok(folder.map_err(|error| PackError::Unpack(named.to_owned(), error))?)
+}
+
+/// Like [`unpacked`], for a command without `--runs`.
+pub(super) fn unpacked_by_default(named: &Path) -> CommandResult<PathBuf> {
+    let runs = mvm_machine_core::path_variable::read("MVM_CI_RUNS");
+    unpacked(named, &runs.unwrap_or_else(|| "mvm-ci-runs".into()))
+}
+
+fn unpack(file: &Path, runs: &Path, cache: Cache) -> io::Result<PathBuf> {
+    let key = cache.file_key(file).map_err(io::Error::other)?;
+    let (packs, store) = (runs.join("packs"), Store::new(cache));
+    let folder = packs.join(key.short());
+    if Index::read(&folder)?.is_some_and(|index| index.missing(&store).is_empty()) {
+        return Ok(folder);
+    }
+    runs_directory::create(runs)?;
+    fs::create_dir_all(&packs)?;
+    let part = tempfile::tempdir_in(packs)?;
+    let unpacked = pack::unpack(File::open(file)?, part.path(), &store);
+    store.enforce_limit();
+    unpacked?;
+    // One would name a socket of this host, and the other run scripts in its browser.
+    for name in [POINTER, "report.html"] {
+        let _ = fs::remove_file(part.path().join(name));
+    }
+    match fs::rename(part.path(), &folder) {
+        Err(error) if !folder.is_dir() => Err(error),
+        _ => Ok(folder),
+    }
+}
