@@ -25,8 +25,8 @@ pub(crate) struct Focus {
     /// The row of the operation that shows the violation. A crash has none.
     row: Option<usize>,
     /// The name and the start of the outage that probably led to it.
-    cause: Option<(String, f64)>,
-    at: f64,
+    pub(crate) cause: Option<(String, f64)>,
+    pub(crate) at: f64,
     from: f64,
     to: f64,
 }
@@ -54,13 +54,17 @@ impl Focus {
     /// Focuses on the first exit that fails the run.
     pub(crate) fn of_exit(exits: &[Exit], bands: &[Band]) -> Option<Focus> {
         let at = exits.iter().find(|exit| exit.fails)?.at_ms;
-        Some(Focus::new(None, at, (at - EXIT_SPAN_MS, at), bands))
+        Some(Focus::of_moment(at, bands))
     }
 
     /// Focuses on the first violated property.
     pub(crate) fn of_property(properties: &Properties, bands: &[Band]) -> Option<Focus> {
         let at = properties.first_violated()?.violation()?.at_ms as f64;
-        Some(Focus::new(None, at, (at - EXIT_SPAN_MS, at), bands))
+        Some(Focus::of_moment(at, bands))
+    }
+
+    pub(crate) fn of_moment(at: f64, bands: &[Band]) -> Focus {
+        Focus::new(None, at, (at - EXIT_SPAN_MS, at), bands)
     }
 
     /// Widens the span of the evidence by the faults that led to it.

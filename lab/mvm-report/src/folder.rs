@@ -9,7 +9,12 @@ use std::{
 };
 
 use crate::{
-    Inputs, Log, branches, page,
+    Inputs, Log, branches,
+    cause::LikelyCause,
+    findings::Finding,
+    focus::Focus,
+    outcome::Outcome,
+    page,
     workload::{Folder, Workload},
 };
 
@@ -91,12 +96,51 @@ pub fn from_folder(folder: &Path) -> Result<Inputs, ReportError> {
 pub fn write(folder: &Path) -> Result<PathBuf, ReportError> {
     let inputs = from_folder(folder)?;
     let explained = bounded(&folder.join(branches::EXPLANATION)).ok();
-    let page = page::render_run(&inputs, workload(folder).as_ref(), explained.as_deref());
+    let next = next_commands(folder).map(|(verb, label)| named(folder).command(verb, label));
+    let (next, workload) = (String::from_iter(next), workload(folder));
+    let page = page::render_run(&inputs, workload.as_ref(), explained.as_deref(), &next);
     let path = folder.join(REPORT);
     match fs::write(&path, page) {
         Ok(()) => Ok(path),
         Err(source) => Err(ReportError::Write { path, source }),
     }
+}
+
+/// Finds the faults and the services' log lines around the failure in a run's `verdict.json`.
+pub fn likely_cause(folder: &Path) -> Option<LikelyCause> {
+    let (inputs, workload) = (from_folder(folder).ok()?, workload(folder));
+    let story = page::story(&inputs.events, workload.as_ref());
+    let outcome = Outcome::of(inputs.verdict.as_deref(), &story, None);
+    let findings = Finding::all(&outcome.findings);
+    let (_, focus) = page::focused_history(&inputs, &story, &outcome, &findings);
+    let focus = focus.or_else(|| {
+        // A timeout or a script's assertion is too far from its cause to blame one fault.
+        let at_ms = outcome.conclusion.decisive()?.evidence.at_ms?;
+        Some(Focus::of_moment(at_ms as f64, &[]))
+    })?;
+    let mut cause = LikelyCause::new(focus, &story.bands);
+    for Log { file, .. } in &inputs.logs {
+        let mut machines = story.machines.iter();
+        if machines.any(|machine| file.starts_with(&format!("{}-", machine.name)))
+            && !file.ends_with("-console.log")
+        {
+            // The page's part of a long log may lack the moment.
+            cause.add_log(file, &bounded(&folder.join(file)).unwrap_or_default());
+        }
+    }
+    Some(cause)
+}
+
+/// Returns the name and the purpose of each command that can continue from a failed run.
+pub fn next_commands(folder: &Path) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let has = |file| folder.join(file).exists();
+    let has_violation = workload(folder).is_some_and(|run| run.has_violation());
+    let commands = [
+        has("simulation.json").then_some(("debug", "Inspect any moment")),
+        has_violation.then_some(("regress", "Save a regression test")),
+        has("inputs.json").then_some(("pack", "Share it as one file")),
+    ];
+    commands.into_iter().flatten()
 }
 
 /// Returns a line for each fault and event of a run between two times, in the words of its page.
@@ -108,9 +152,13 @@ pub fn describe_interval(folder: &Path, from_ms: u64, to_ms: u64) -> Vec<String>
 
 fn workload(folder: &Path) -> Option<Workload> {
     let text = bounded(&folder.join("workload.json")).ok()?;
+    Workload::read(&text, named(folder))
+}
+
+fn named(folder: &Path) -> Folder {
     let current = env::current_dir().unwrap_or_default();
     let whole = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
-    Workload::read(&text, in_commands(&whole, &current))
+    in_commands(&whole, &current)
 }
 
 /// How commands that run in `current` name a folder, without the host's directories above `current`.
@@ -180,6 +228,48 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let error = write(folder.path()).unwrap_err().to_string();
         assert!(error.contains("events.jsonl"), "{error}");
+    }
+
+    #[test]
+    fn a_failure_has_its_cause_the_lines_near_it_and_the_commands_that_fit() {
+        let folder = tempfile::tempdir().unwrap();
+        let put = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
+        put(
+            "events.jsonl",
+            r#"{"at_ms":0,"event":"machine","machine":"n1","state":"agent_up"}"#,
+        );
+        put(
+            "workload.json",
+            r#"{"broken":"crash","spans_ms":[[1000,null],[2000,null]],"faults":[
+                {"fault":"client-cut","machines":["n1"]},{"fault":"client-cut","machines":["n2"]}]}"#,
+        );
+        let mut verdict = serde_json::json!({"verdict": "failed", "exits": [{
+            "machine": "n1", "service": "db", "at_ms": 20_000_000, "status": "signal 6",
+            "kind": "crash", "fails": true, "lines": [],
+        }]});
+        put("verdict.json", &verdict.to_string());
+        let log = String::from_iter((0..40_000).map(|second| format!("[{second}.000] <\x1b\n")));
+        for name in ["n1-db.log", "n1-console.log", "client-0.log"] {
+            put(name, &log);
+        }
+        let cause = likely_cause(folder.path()).unwrap();
+        expect_test::expect![[r"
+            likely cause, at 1.0 s: n1: requests of clients are lost
+            in force since 2.0 s: n2: requests of clients are lost
+            log lines near the failure at 20000.000 s:
+             19997.000 s  n1-db | <␛
+             19998.000 s  n1-db | <␛
+             19999.000 s  n1-db | <␛
+             20000.000 s  n1-db | <␛
+             20001.000 s  n1-db | <␛
+             20002.000 s  n1-db | <␛
+        "]]
+        .assert_eq(&cause.to_string());
+        verdict["likely_cause"] = serde_json::json!(cause);
+        put("verdict.json", &verdict.to_string());
+        let page = fs::read_to_string(write(folder.path()).unwrap()).unwrap();
+        assert!(page.contains("n1-db | &lt;"));
+        assert!(page.contains("mvm-ci regress") && !page.contains("mvm-ci debug"));
     }
 
     #[test]

@@ -8,6 +8,7 @@
 
 mod bands;
 mod branches;
+mod cause;
 mod checks;
 mod conclusion;
 mod coverage;
@@ -32,7 +33,8 @@ pub use self::hunt::render_hunt;
 #[doc(hidden)]
 pub use self::{branches::EXPLANATION, checks::render_checks, folder::describe_interval};
 pub use self::{
-    folder::{REPORT, ReportError, from_folder, write},
+    cause::LikelyCause,
+    folder::{REPORT, ReportError, from_folder, likely_cause, next_commands, write},
     page::render,
 };
 

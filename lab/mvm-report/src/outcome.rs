@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
+    cause::LikelyCause,
     conclusion,
     events::{Story, words},
     exits::Exit,
@@ -46,6 +47,7 @@ struct File {
     exits: Value,
     properties: Value,
     remarks: Value,
+    likely_cause: Value,
 }
 
 /// What the run came to.
@@ -67,6 +69,7 @@ pub(crate) struct Outcome {
     pub(crate) properties: Properties,
     /// Clauses that qualify the verdict, such as the machines that faults spared.
     pub(crate) remarks: Vec<String>,
+    pub(crate) likely_cause: Option<LikelyCause>,
 }
 
 impl Outcome {
@@ -123,6 +126,7 @@ impl Outcome {
             exits: Exit::all(&file.exits),
             properties: serde_json::from_value(file.properties).unwrap_or_default(),
             remarks: words(&file.remarks),
+            likely_cause: serde_json::from_value(file.likely_cause).ok(),
         }
     }
 }

@@ -39,7 +39,7 @@ const PICTURES_MAX: usize = 20;
 ///
 /// [`Inputs`] has no `workload.json`, so only the page of [`crate::write`] has a workload's coverage and commands.
 pub fn render(inputs: &Inputs) -> String {
-    render_run(inputs, None, None)
+    render_run(inputs, None, None, "")
 }
 
 /// Reads the events, and adds the faults that only the workload has recorded.
@@ -54,23 +54,35 @@ pub(crate) fn story(events: &str, workload: Option<&Workload>) -> Story {
     story
 }
 
+pub(crate) fn focused_history(
+    inputs: &Inputs,
+    story: &Story,
+    outcome: &Outcome,
+    findings: &[Finding],
+) -> (History, Option<Focus>) {
+    let history = inputs.history.as_deref().unwrap_or_default();
+    let history = History::read(history, story.first_ms, &roles(outcome, findings));
+    let focus = Focus::of(&history, findings.first(), &story.bands)
+        .or_else(|| Focus::of_property(&outcome.properties, &story.bands))
+        .or_else(|| Focus::of_exit(&outcome.exits, &story.bands));
+    (history, focus)
+}
+
+/// `next` is the HTML of the commands that follow a failure.
 pub(crate) fn render_run(
     inputs: &Inputs,
     workload: Option<&Workload>,
     explained: Option<&str>,
+    next: &str,
 ) -> String {
     let story = story(&inputs.events, workload);
     let lost = workload.and_then(Workload::lost);
     let outcome = Outcome::of(inputs.verdict.as_deref(), &story, lost);
     let findings = Finding::all(&outcome.findings);
-    let history = inputs.history.as_deref().unwrap_or_default();
-    let mut history = History::read(history, story.first_ms, &roles(&outcome, &findings));
+    let (mut history, focus) = focused_history(inputs, &story, &outcome, &findings);
     if workload.is_some() {
         history.qualify_nodes();
     }
-    let focus = Focus::of(&history, findings.first(), &story.bands)
-        .or_else(|| Focus::of_property(&outcome.properties, &story.bands))
-        .or_else(|| Focus::of_exit(&outcome.exits, &story.bands));
     let scenario = outcome.scenario.as_ref().or(story.scenario.as_ref());
     let title = escape(scenario.unwrap_or(&inputs.name));
     let verdict = outcome.verdict;
@@ -83,7 +95,12 @@ pub(crate) fn render_run(
     page += &head(&title, &outcome, lost);
     page += &objections(&history, &outcome, &findings);
     page += &exits::section(&outcome.exits);
-    page += &commands(&outcome, workload);
+    let cause = outcome.likely_cause.as_ref().map(ToString::to_string);
+    if let Some(cause) = cause.filter(|cause| !cause.is_empty()) {
+        page += "<section id=\"cause\">\n<h2>Near the failure</h2>\n";
+        page += &format!("<pre tabindex=\"0\">{}</pre></section>\n", escape(&cause));
+    }
+    page += &commands(&outcome, workload, next);
     page += &facts(inputs, &story, &outcome);
     let coverage = workload.map(|workload| coverage::section(workload.coverage()));
     let summary =
@@ -156,12 +173,15 @@ fn head(title: &str, outcome: &Outcome, lost: Option<u64>) -> String {
     )
 }
 
-fn commands(outcome: &Outcome, workload: Option<&Workload>) -> String {
+fn commands(outcome: &Outcome, workload: Option<&Workload>, next: &str) -> String {
     let mut commands = workload.map(Workload::commands).unwrap_or_default();
     // `mvm-ci replay` cannot repeat the steps of a Rust test.
     let is_rust_test = outcome.command.iter().any(|word| word == "cargo");
     if is_rust_test || commands.is_empty() && !outcome.command.is_empty() {
         commands += &command("again", "Run it again", &outcome.command);
+    }
+    if outcome.verdict == Verdict::Failed && !is_rust_test {
+        commands += next;
     }
     format!("<div id=\"commands\">\n{commands}</div>\n")
 }

@@ -27,6 +27,17 @@ pub(crate) enum Folder {
     Name(String),
 }
 
+impl Folder {
+    /// Returns the HTML of a command that takes this run.
+    pub(crate) fn command(&self, verb: &str, label: &str) -> String {
+        let (Folder::Relative(path) | Folder::Name(path)) = self;
+        // A leading dash would make it a flag.
+        let prefix = if path.starts_with('-') { "./" } else { "" };
+        let words = ["mvm-ci".into(), verb.into(), format!("{prefix}{path}")];
+        command(verb, label, &words)
+    }
+}
+
 impl Workload {
     /// Returns nothing unless the text is a JSON object.
     pub(crate) fn read(text: &str, folder: Folder) -> Option<Workload> {
@@ -70,16 +81,18 @@ impl Workload {
         self.file["lost"].as_u64().filter(|count| *count > 0)
     }
 
+    pub(crate) fn has_violation(&self) -> bool {
+        string(&self.file["broken"])
+            .or(string(&self.file["property"]))
+            .is_some()
+    }
+
     /// The HTML of the `replay` command, and of `shrink` if the run found a violation.
     pub(crate) fn commands(&self) -> String {
-        let (Folder::Relative(path) | Folder::Name(path)) = &self.folder;
-        // A leading dash would make it a flag.
-        let prefix = if path.starts_with('-') { "./" } else { "" };
-        let words = |verb: &str| ["mvm-ci".into(), verb.into(), format!("{prefix}{path}")];
-        let mut html = command("replay", "Replay the same faults", &words("replay"));
-        if string(&self.file["broken"]).is_some() {
+        let mut html = self.folder.command("replay", "Replay the same faults");
+        if self.has_violation() {
             let label = "Find fewer and shorter faults that still cause the violation";
-            html += &command("shrink", label, &words("shrink"));
+            html += &self.folder.command("shrink", label);
         }
         let advice = match self.folder {
             Folder::Relative(_) => "",

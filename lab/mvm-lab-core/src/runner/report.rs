@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use mvm_property::{PROPERTIES_FILE, Properties};
+use mvm_report::LikelyCause;
 use mvm_verdict::{Conclusion, Verdict};
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -36,6 +37,8 @@ struct FurtherKeys<'a> {
     evidence: &'a Conclusion,
     #[serde(skip_serializing_if = "Properties::is_empty")]
     properties: &'a Properties,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    likely_cause: Option<LikelyCause>,
     #[serde(flatten)]
     attachments: &'a Map<String, Value>,
 }
@@ -57,14 +60,20 @@ impl Report {
             duration_ms: self.duration_ms,
             command: &self.command,
         };
-        let further = FurtherKeys {
+        let mut further = FurtherKeys {
             remarks: self.conclusion.remarks(),
             evidence: &self.conclusion,
             properties: &self.properties,
+            likely_cause: None,
             attachments: &self.attachments,
         };
         let folder = RunFolder::open(self.folder.clone());
-        folder.conclude_with(&file, further)?;
+        folder.conclude_with(&file, &further)?;
+        if verdict == Verdict::Failed {
+            // It is found from the files, as the report is.
+            further.likely_cause = mvm_report::likely_cause(&self.folder);
+            folder.conclude_with(&file, &further)?;
+        }
         if !self.properties.is_empty() {
             folder.write_json(PROPERTIES_FILE, &self.properties)?;
         }
