@@ -345,6 +345,9 @@ pub struct EventDetails {
     /// The run's seed, in its first event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
+    /// The run directory, in the run's first event. Its own files omit it, since it may be moved.
+    #[serde(skip)]
+    pub folder: Option<String>,
     /// The remarks on the verdict, in the run's last event.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,

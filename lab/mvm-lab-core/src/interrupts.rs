@@ -1,9 +1,17 @@
 //! The signals that end a run: `SIGINT`, `SIGTERM` and `SIGHUP`. [`crate::runner`] handles them.
 
-use std::{fmt, future::poll_fn, io, task::Poll};
+use std::{
+    fmt,
+    future::poll_fn,
+    io,
+    sync::atomic::{AtomicUsize, Ordering},
+    task::Poll,
+};
 
 use futures_util::FutureExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+static CREATED: AtomicUsize = AtomicUsize::new(0);
 
 /// A signal that ends a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +48,13 @@ impl Interrupts {
         if !is_ignored(SignalKind::hangup()) {
             signals.push((Interrupt::HangUp, signal(SignalKind::hangup())?));
         }
+        CREATED.fetch_add(1, Ordering::SeqCst);
         Ok(Interrupts(signals))
+    }
+
+    /// Returns the number of listeners that this process has had. Their handlers stay installed.
+    pub fn created() -> usize {
+        CREATED.load(Ordering::SeqCst)
     }
 
     /// Waits for the next signal. Cancel safe.

@@ -1,4 +1,4 @@
-//! Events as JSON lines, the same as in the run folder.
+//! Events as JSON lines, as in the run folder, and with its path.
 
 use std::io::Write;
 
@@ -22,12 +22,21 @@ struct Line<'a> {
     test: Option<&'a str>,
     #[serde(flatten)]
     event: &'a TimedEvent,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    folder: Option<&'a str>,
 }
 
 fn lines(test: Option<String>, mut output: impl Write + Send + 'static) -> Listener {
+    let mut folder = None;
     Box::new(move |event| {
-        let test = test.as_deref();
-        let mut line = serde_json::to_vec(&Line { test, event }).expect("events serialize");
+        folder = event.details.folder.clone().or(folder.take());
+        let (test, folder) = (test.as_deref(), folder.as_deref());
+        let line = Line {
+            test,
+            event,
+            folder,
+        };
+        let mut line = serde_json::to_vec(&line).expect("events serialize");
         line.push(b'\n');
         // A write error, such as a broken pipe, must not end the run.
         let _ = output.write_all(&line).and_then(|()| output.flush());

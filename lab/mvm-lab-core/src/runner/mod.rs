@@ -224,6 +224,7 @@ impl ActiveRun {
         };
         let details = EventDetails {
             seed: Some(seed.0),
+            folder: Some(folder.path().to_string_lossy().into_owned()),
             ..EventDetails::default()
         };
         recorder.record_with(first, details);
