@@ -13,6 +13,7 @@ import os
 import re
 import secrets
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -35,6 +36,8 @@ LARGE_BYTES = 8 << 20
 # A summary of more than 1 MiB is not shown at all.
 DETAILS_BYTES_MAX = 500_000
 DETAIL_CHARACTERS_MAX = 10_000
+# Each pack has a kernel and images.
+PACKS_MAX = 3
 # What exit codes mean, where the table of results does not show it.
 MEANINGS = {
     3: "Unknown: the test could not decide whether the system under test is correct.",
@@ -91,8 +94,9 @@ def main() -> int:
 
 def check_inputs() -> None:
     has_tests, shard = bool(os.environ.get("INPUT_TESTS")), os.environ.get("INPUT_SHARD")
-    if os.environ.get("INPUT_MERGE", "") not in ("", "true", "false"):
-        raise Problem("`merge` must be true or false")
+    for name in ("merge", "pack"):
+        if os.environ.get(f"INPUT_{name.upper()}", "") not in ("", "true", "false"):
+            raise Problem(f"`{name}` must be true or false")
     if is_merge() and (has_tests or shard):
         raise Problem("`merge` needs a step of its own, without `tests` and `shard`")
     if re.search(r"(^|\s)--(shard|hunt-id)\b", os.environ.get("INPUT_ARGUMENTS", "")):
@@ -275,13 +279,15 @@ def test() -> int:
     runs, shard = new_runs(), own_shard()
     exit_code, text = report(["test", *tests()], ["--shard", shard, *hunt_id()] if shard else [], runs)
     failed = {folder: outcome for folder, outcome in read_outcomes(runs).items() if outcome.get("verdict") != "passed"}
+    if os.environ.get("INPUT_PACK") == "true":
+        text += pack([folder for folder, outcome in failed.items() if outcome.get("verdict") == "failed"], runs)
     if shard:
         # Under a name of its own, a failure is not replaced when the job runs again.
         suffix = f"-failed-{os.environ['GITHUB_RUN_ATTEMPT']}" if has_failure(exit_code, runs) else ""
         keep_hunt(runs, f"shard-{shard.replace('/', '-of-')}{suffix}")
         text += f"\nThis is shard {shard}. The merge has the verdict of the hunt.\n"
     elif failed:
-        archive = pack(list(failed), runs.parent)
+        archive = make_archive(list(failed), runs.parent)
         text += repetition([outcome["command"] for outcome in failed.values() if outcome])
         text += f"\nThe run folders are in the artifact `{archive.name}`.\n"
         add_line("GITHUB_OUTPUT", f"failures={archive}")
@@ -289,8 +295,23 @@ def test() -> int:
         text += f"\nThe machines ran with {plain(accelerator)}.\n"
     add_line("GITHUB_STEP_SUMMARY", text)
     if prefix := os.environ.get("CACHE_PREFIX"):
+        # They may have credentials, and pull requests can read GitHub's cache.
+        shutil.rmtree(cache_folder() / "inputs", ignore_errors=True)
         add_line("GITHUB_OUTPUT", f"cache-key={prefix}{content_digest(cache_folder())}")
     return exit_code
+
+
+def pack(failures: list[Path], runs: Path) -> str:
+    """Puts a pack into the directories of the first failures, and returns lines for the summary."""
+    text = ""
+    for folder in failures[:PACKS_MAX]:
+        file = folder / "run.mvmpack"
+        exit_code, complaint = run(["pack", str(folder), "--output", str(file)], runs)
+        if exit_code == 0:
+            text += f"\nTo replay it from the artifact: `mvm-ci replay {file.relative_to(runs)}`\n"
+        else:
+            annotate(complaint, title="mvm-ci pack", level="warning")
+    return text
 
 
 def new_runs() -> Path:
@@ -368,7 +389,8 @@ def pass_on(talk: IO[str], complaints: list[str]) -> None:
 
 
 def event_files(runs: Path) -> list[Path]:
-    return sorted([*runs.glob("*/events.jsonl"), *runs.glob("shard-*-of-*/*/events.jsonl")])
+    files = [*runs.glob("*/events.jsonl"), *runs.glob("shard-*-of-*/*/events.jsonl")]
+    return sorted(file for file in files if not file.parent.is_symlink())
 
 
 def read_outcomes(runs: Path) -> dict[Path, dict[str, Any]]:
@@ -437,7 +459,7 @@ def annotate(message: str, title: str, file: str = "", line: str = "", level: st
     print(f"::{level} {','.join(properties)}::{escaped(message)}", flush=True)
 
 
-def pack(folders: list[Path], results: Path) -> Path:
+def make_archive(folders: list[Path], results: Path) -> Path:
     """One archive of these folders: machines can make files there that an artifact cannot have."""
     archive = results / f"{results.name}.tar.gz"
     names = [folder.name for folder in folders]
@@ -557,7 +579,7 @@ def downloads() -> Path:
 def keep_hunt(runs: Path, part: str) -> None:
     """Has all of `runs` uploaded, whatever the verdict."""
     add_line("GITHUB_OUTPUT", f"hunt-artifact={hunt_artifact(part)}")
-    add_line("GITHUB_OUTPUT", f"hunt-archive={pack([runs], runs.parent)}")
+    add_line("GITHUB_OUTPUT", f"hunt-archive={make_archive([runs], runs.parent)}")
 
 
 # The cache.

@@ -1,9 +1,70 @@
 //! The directory of `--runs`. It has run directories, and shards with run directories of their own.
+//! Runs are never renamed, because their paths are printed early. Links tell them apart.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs, io,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
 
 /// The file that marks the directory of a shard.
 pub const SHARD_FILE: &str = "shard.json";
+
+/// The content of `.gitignore`, which also marks the directory as the lab's.
+const IGNORE: &str = "# Created by mvm-ci.\n*\n";
+
+/// Creates the directory, and its `.gitignore` unless it has files of the user or is the working
+/// directory. Returns whether it has that file now.
+pub fn create(runs: &Path) -> io::Result<bool> {
+    fs::create_dir_all(runs)?;
+    let ignore = runs.join(".gitignore");
+    let is_ours = |path: PathBuf| {
+        path.ends_with(".scenarios")
+            || !path.is_symlink()
+                && ["events.jsonl", SHARD_FILE]
+                    .iter()
+                    .any(|file| path.join(file).exists())
+    };
+    if entries(runs).all(is_ours) && runs.canonicalize()? != std::env::current_dir()? {
+        fs::write(&ignore, IGNORE)?;
+    }
+    Ok(fs::read_to_string(ignore).is_ok_and(|text| text == IGNORE))
+}
+
+/// Points `latest` to a run that has ended. With a word for its `failure`, it also becomes
+/// `latest-failed` and `failed/NAME-FAILURE`. Links to runs that are gone are removed.
+pub fn link(run: &Path, failure: Option<&str>) -> io::Result<()> {
+    let runs = parents(run).pop().unwrap_or_default();
+    if !create(&runs)? {
+        return Ok(());
+    }
+    let target = run.strip_prefix(&runs).map_err(io::Error::other)?;
+    let (failed, latest_failed) = (runs.join("failed"), runs.join("latest-failed"));
+    replace_link(target, &runs.join("latest"))?;
+    if let Some(failure) = failure {
+        fs::create_dir_all(&failed)?;
+        let name = run.file_name().unwrap_or_default().display();
+        let link = failed.join(format!("{name}-{failure}"));
+        replace_link(&Path::new("..").join(target), &link)?;
+        replace_link(target, &latest_failed)?;
+    }
+    let links = entries(&failed).chain([latest_failed]);
+    links
+        .filter(|link| link.is_symlink() && !link.exists())
+        .try_for_each(fs::remove_file)
+}
+
+fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
+    if link.is_symlink() {
+        fs::remove_file(link)?;
+    }
+    symlink(target, link)
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path())
+}
 
 /// Returns the directories above `run` that grow with other runs, and so must not be inputs of it.
 pub(crate) fn parents(run: &Path) -> Vec<PathBuf> {
@@ -18,6 +79,41 @@ pub(crate) fn parents(run: &Path) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn add(runs: &Path, name: &str, failure: Option<&str>) {
+        let run = runs.join(name);
+        fs::create_dir(&run).unwrap();
+        fs::write(run.join("events.jsonl"), "").unwrap();
+        link(&run, failure).unwrap();
+    }
+
+    #[test]
+    fn links_follow_the_runs() {
+        let directory = tempfile::tempdir().unwrap();
+        let runs = directory.path();
+        let target = |link| fs::read_link(runs.join(link)).unwrap_or_default();
+        let targets = || ["latest", "latest-failed", "failed/a-crash"].map(target);
+        add(runs, "a", Some("crash"));
+        add(runs, "b", None);
+        assert_eq!(targets(), ["b", "a", "../a"].map(PathBuf::from));
+        fs::remove_dir_all(runs.join("a")).unwrap();
+        fs::create_dir(runs.join("shard")).unwrap();
+        fs::write(runs.join("shard").join(SHARD_FILE), "").unwrap();
+        add(runs, "shard/c", None);
+        assert_eq!(targets(), ["shard/c", "", ""].map(PathBuf::from));
+        assert!(runs.join(".gitignore").exists());
+    }
+
+    #[test]
+    fn a_directory_of_the_user_gets_only_the_run() {
+        for file in ["main.c", ".gitignore"] {
+            let runs = tempfile::tempdir().unwrap();
+            fs::write(runs.path().join(file), "").unwrap();
+            add(runs.path(), "a", Some("crash"));
+            assert_eq!(entries(runs.path()).count(), 2);
+            assert_eq!(fs::read(runs.path().join(file)).unwrap(), b"");
+        }
+    }
 
     #[test]
     fn the_run_of_a_shard_has_two_parents() {
