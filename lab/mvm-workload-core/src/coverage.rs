@@ -26,7 +26,7 @@ pub struct Coverage {
     /// Each kind that was requested.
     faults: Vec<FaultCount>,
     operations: Vec<OperationCount>,
-    left_out: Vec<OmittedFault>,
+    pub(crate) left_out: Vec<OmittedFault>,
     #[serde(flatten)]
     pub(crate) system: SystemCoverage,
     #[serde(default, skip_serializing_if = "LossCoverage::is_empty")]

@@ -3,17 +3,18 @@
 //!
 //! Version 2 only adds keys, fault names and workloads to version 1, so one type reads both.
 
-use std::{collections::BTreeMap, io, path::Path};
+use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
 use mvm_check_core::checkers::{Level, Settings, Validity};
 use mvm_lab_core::{
+    client_setup::ClientSetup,
     container::images,
     fault::NemesisKind,
     observe::{Incident, IncidentKind},
 };
 use mvm_property::{PROPERTIES_FILE, Properties, Status};
 use mvm_text::counted;
-use mvm_topology::{Selection, WorkloadKind};
+use mvm_topology::{ClientPlan, Selection, WorkloadKind};
 use mvm_verdict::{Code, Conclusion, Effect, Evidence};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,9 +22,9 @@ use serde_json::Value;
 use crate::{
     checker::run_settings,
     coverage::Coverage,
-    faults::{PlannedFault, Target},
+    faults::{Action, PlannedFault, Target},
     load::Dequeues,
-    spec::Spec,
+    spec::{Request, Source, Spec},
     totals::RunTotals,
 };
 
@@ -68,6 +69,9 @@ pub struct Record {
     pub dequeues: Option<Dequeues>,
     /// The number of clients.
     pub clients: u16,
+    /// How a client program is started on the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_setup: Option<ClientSetup>,
     /// The duration of the fault phase, on the schedule's clock.
     pub time_ms: u64,
     /// Whether the run continues after a violation.
@@ -196,6 +200,14 @@ impl Record {
             consistency: spec.settings().map(|settings| settings.level.to_string()),
             at_least_once: section.client().is_some_and(|client| client.at_least_once),
             clients: spec.clients,
+            client_setup: section.client().and_then(|client| {
+                let ClientPlan::Program(words) = &client.client else {
+                    return None;
+                };
+                let mut setup = ClientSetup::current(words, &client.folder);
+                setup.adopt(spec.request.client_setup.as_ref());
+                Some(setup)
+            }),
             time_ms: u64::try_from(section.time.as_millis()).unwrap_or(u64::MAX),
             keep_going: spec.request.keep_going,
             leader_change: None,
@@ -311,7 +323,68 @@ impl Record {
         })
     }
 
-    fn parse(text: &[u8]) -> Result<Record, String> {
+    /// Returns the request for a run with the same faults and clients.
+    pub fn request(&self) -> Request {
+        Request {
+            selection: Selection {
+                kind: Some(self.kind),
+                ..self.selection.clone()
+            },
+            kind: Some(self.kind),
+            time: Some(Duration::from_millis(self.time_ms)),
+            clients: Some(self.clients),
+            turn: self.turn,
+            dequeues: self.dequeues,
+            // Another failure must not end the faults before the property is violated.
+            keep_going: self.keep_going || self.property.is_some(),
+            until_property: self.property.clone(),
+            source: Source::Replay {
+                faults: self.faults.clone(),
+                leader_change: self.leader_change,
+            },
+            ..Request::default()
+        }
+    }
+
+    /// Returns the change of the leader as a fault of a schedule.
+    pub fn leader_fault(&self) -> Option<PlannedFault> {
+        let (action, leader) = (
+            Action::taking_out(self.leader_change?),
+            self.first_leader.clone()?,
+        );
+        Some(PlannedFault {
+            lasts_ms: 100,
+            leader: Some(leader.clone()),
+            until_failover: true,
+            ..PlannedFault::new(action, Target::Leader, vec![leader])
+        })
+    }
+
+    /// Returns a fault of `planned` that this run lacks. Most faults of each kind must have
+    /// happened, and most of those for the leader must have hit it.
+    pub fn missed_fault(&self, planned: &Record) -> Option<PlannedFault> {
+        let missed = planned.faults.iter().find(|fault| {
+            let kind = fault.action.kind();
+            let is_alike = |other: &&PlannedFault| {
+                other.action.kind() == kind
+                    && (fault.target != Target::Leader || other.target == Target::Leader)
+            };
+            let count = |record: &Record| record.faults.iter().filter(is_alike).count();
+            let mut left_out = self.coverage.iter().flat_map(|it| &it.left_out);
+            2 * count(self) <= count(planned) || left_out.any(|it| it.kind == kind)
+        });
+        let change = planned
+            .leader_fault()
+            .filter(|_| self.leader_change.is_none());
+        change.or(missed.cloned())
+    }
+
+    /// Parses the content of [`RECORD_FILE`].
+    ///
+    /// # Errors
+    ///
+    /// If it is malformed, or of a later version.
+    pub fn parse(text: &[u8]) -> Result<Record, String> {
         let Versioned { version } =
             serde_json::from_slice(text).map_err(|error| error.to_string())?;
         if !(1..=VERSION).contains(&version) {
@@ -401,7 +474,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::faults::Action;
 
     const VERSION_1: &str = r#"{
         "version": 1, "test": "t", "seed": 18446744073709551615, "kind": "set", "clients": 3, "time_ms": 9000,

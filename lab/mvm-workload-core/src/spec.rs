@@ -22,7 +22,7 @@ pub(crate) use self::client::ClientSpec;
 use crate::{
     clients,
     coverage::OmittedFault,
-    faults::{PlannedFault, Shape, Sites, has_root_disk},
+    faults::{PlannedFault, Round, Shape, Sites, has_root_disk, repeat},
     hunt::Hunt,
     load::Dequeues,
 };
@@ -299,6 +299,12 @@ impl Spec {
     /// Returns how the history is checked, if the workload has one.
     pub fn settings(&self) -> Option<Settings> {
         Some(ClientSpec::new(self.clone()).ok()?.settings())
+    }
+
+    /// Returns a schedule with `faults` in each of `rounds`. If they know no leader, the machines
+    /// of a role take turns, so that one turn hits it. Damage and upgrades are not repeated.
+    pub fn repeat(&self, faults: &[PlannedFault], rounds: &[Round]) -> Vec<PlannedFault> {
+        repeat(faults, rounds, &self.sites)
     }
 
     /// Returns the planner's input for these fault kinds.

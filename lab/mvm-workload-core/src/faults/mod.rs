@@ -15,6 +15,7 @@ mod failover;
 mod operations;
 mod planned;
 mod planner;
+mod repetition;
 mod scope;
 mod sites;
 mod target;
@@ -26,6 +27,7 @@ pub use self::{
     action::{Action, Victim},
     planned::PlannedFault,
     planner::{Planner, Shape, machines_needed},
+    repetition::Round,
     target::Target,
 };
 pub(crate) use self::{
@@ -35,5 +37,6 @@ pub(crate) use self::{
     eligibility::{has_root_disk, have_one_role},
     failover::{Failovers, SearchRound},
     planned::{millis, without_clients},
+    repetition::repeat,
     sites::{Site, Sites},
 };

@@ -176,6 +176,9 @@ impl Nemesis<'_> {
             return Ok(());
         };
         self.record.leader_change = Some(kind);
+        self.traffic
+            .coverage()
+            .count_hit(&fault, &self.machines.sites);
         pool.set_disturbed(fault.machines.clone());
         let began = Instant::now();
         let has_changed = pool
