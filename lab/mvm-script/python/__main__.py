@@ -6,6 +6,7 @@ import builtins
 import io
 import os
 import sys
+from types import FrameType
 from typing import List
 
 from mvm_ci_driver import preparation, script, simulation
@@ -28,6 +29,7 @@ def main(arguments: List[str]) -> int:
     thread_errors = script.tell_of_threads(driver.logger)
     if arguments[0] == "run":
         sys.stdout = Printed(engine)
+        sys.breakpointhook = lambda *_, **__: open_pdb(engine, sys._getframe(1))
     names["__name__"] = "__main__"
     names["__builtins__"] = builtins
     if arguments[0] == "debug":
@@ -57,6 +59,12 @@ def main(arguments: List[str]) -> int:
     # The engine still reads the real stream, but no longer serves requests.
     sys.stdout = sys.__stdout__
     return 1 if "exception" in result else 0
+
+
+def open_pdb(engine: Engine, frame: FrameType) -> None:
+    from mvm_ci_driver.breakpoints import TerminalPdb
+
+    TerminalPdb(engine).set_trace(frame)
 
 
 class Printed(io.TextIOBase):

@@ -90,6 +90,8 @@ pub(crate) async fn serve_in_turns(
     let mut reply: Option<Value> = None;
     loop {
         let finished = session.take_result();
+        let is_stopped = session.is_at_breakpoint.get();
+        let allowed = if is_stopped { Duration::MAX } else { allowed };
         let turn =
             async {
                 let has_left = match &reply {

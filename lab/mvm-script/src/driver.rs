@@ -20,6 +20,10 @@ const FILES: &[(&str, &str)] = &[
         include_str!("../python/mvm_ci_driver/bisection.py"),
     ),
     (
+        "breakpoints.py",
+        include_str!("../python/mvm_ci_driver/breakpoints.py"),
+    ),
+    (
         "defined_tests.py",
         include_str!("../python/mvm_ci_driver/defined_tests.py"),
     ),

@@ -196,10 +196,10 @@ pub(crate) async fn run(
         PythonProcess::start(run, task, &quiet).map_err(|error| Failure::trouble(&error))?;
     let allowed = allowed.unwrap_or(Duration::MAX);
     let session = ScriptSession::new(run, workload, attempt.and_then(ScriptAttempt::mode));
-    let outcome = match mvm_clock::timeout(allowed, started.serve(&session, attempt, allowed)).await
-    {
-        Ok(outcome) => outcome,
-        Err(_elapsed) => {
+    let outcome = tokio::select! {
+        biased;
+        outcome = started.serve(&session, attempt, allowed) => outcome,
+        () = session.use_up(allowed) => {
             let limit = mvm_text::duration::show(allowed);
             let message = format!("the script did not end within {limit} and was stopped");
             Err(Evidence::new(Code::Timeout, message).after_waiting(allowed))
@@ -227,11 +227,15 @@ pub(crate) async fn run(
 /// Runs the debugger's prompt for the run in `folder` until it exits, and prints `lines` above it.
 pub(crate) async fn run_debugger(
     folder: &Path,
+    keeps_stdout_free: bool,
     answer: Answer<'_, 'static>,
     lines: Option<UnboundedReceiver<String>>,
 ) -> Outcome {
     let started = PythonProcess::spawn(|python| {
         python.arg("debug").arg(folder);
+        if keeps_stdout_free {
+            python.stdout(io::stderr());
+        }
         Ok(())
     });
     let python = started.map_err(|error| Failure::trouble(&error))?;

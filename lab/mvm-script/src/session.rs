@@ -2,10 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    io::{self, IsTerminal},
     sync::{Arc, atomic::AtomicU64},
+    time::Duration,
 };
 
-use mvm_clock::Instant;
+use mvm_clock::{Instant, Watched, timeout};
 use mvm_lab_core::{
     event::{Event, StepOutcome, milliseconds},
     machine::{Machine, MachineError},
@@ -49,6 +51,7 @@ pub(crate) struct ScriptSession<'r> {
     pub(crate) firewalls: SyncMutex<FirewallTracker>,
     /// Machines that already had the warning about shaping eth0.
     pub(crate) shaped: SyncMutex<BTreeSet<String>>,
+    pub(crate) is_at_breakpoint: Watched<bool>,
     subtests: SyncMutex<Vec<(String, Instant)>>,
     finished: SyncMutex<Option<ScriptResult>>,
 }
@@ -76,8 +79,19 @@ impl<'r> ScriptSession<'r> {
             captures: SyncMutex::default(),
             firewalls: SyncMutex::default(),
             shaped: SyncMutex::default(),
+            is_at_breakpoint: Watched::default(),
             subtests: SyncMutex::default(),
             finished: SyncMutex::default(),
+        }
+    }
+
+    /// Waits until the script has run for `left`, not counting its time at breakpoints.
+    pub(crate) async fn use_up(&self, mut left: Duration) {
+        let (stopped, mut began) = (&self.is_at_breakpoint, Instant::now());
+        while timeout(left, stopped.wait_for(|is| *is)).await.is_ok() {
+            left = left.saturating_sub(began.elapsed());
+            stopped.wait_for(|is| !is).await;
+            began = Instant::now();
         }
     }
 
@@ -107,6 +121,10 @@ impl<'r> ScriptSession<'r> {
         match verb {
             TestVerb::Hello => {
                 return serde_json::to_value(self.describe_lab()).expect("the world serializes");
+            }
+            TestVerb::AtBreakpoint(is_stopped) => {
+                self.is_at_breakpoint.set(is_stopped);
+                return io::stdin().is_terminal().into();
             }
             TestVerb::Log {
                 level,

@@ -246,6 +246,8 @@ pub(crate) enum TestVerb {
         name: String,
         error: Option<ScriptException>,
     },
+    /// Whether pdb waits for the user. The response is whether the test runs at a terminal.
+    AtBreakpoint(bool),
     /// The script sleeps during its preparation. The record compares the seconds.
     Sleep(IgnoredAny),
     /// The script is about to do something during its preparation that no checkpoint holds.

@@ -92,6 +92,7 @@ for text, expected in [
     (CATCH + "raise MachineError() from error", {"code": "test-error"}),
     ("raise PollingConditionError()", {"code": "assertion"}),
     ("raise PollingConditionError() from MachineError()", {"code": "test-error"}),
+    ("import bdb; raise bdb.BdbQuit", {"code": "test-error"}),
     ("raise KeyboardInterrupt", {"code": "interrupted"}),
     ("retry(lambda last: False, timeout=0.01)", {"code": "timeout"}),
     ("def f(last): assert not last\nretry(f, timeout=0.01)", {"code": "timeout"}),

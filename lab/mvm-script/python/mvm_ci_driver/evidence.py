@@ -7,6 +7,7 @@ for its message.
 from __future__ import annotations
 
 import time
+from bdb import BdbQuit
 from typing import Any, Callable
 
 from mvm_ci_driver.errors import MachineError, PollingConditionError, RequestedAssertionFailed
@@ -51,7 +52,8 @@ def _find(error: BaseException | None) -> tuple[dict[str, Any], float | None]:
             return vars(error)[ATTRIBUTE]
         if isinstance(error, KeyboardInterrupt):
             return {"code": "interrupted"}, None
-        if isinstance(error, MachineError) and not isinstance(error, PollingConditionError):
+        is_mistake = isinstance(error, (MachineError, BdbQuit))
+        if is_mistake and not isinstance(error, PollingConditionError):
             return {"code": "test-error"}, None
         error = error.__cause__
     return {"code": "assertion"}, None

@@ -4,6 +4,7 @@ import linecache
 import sys
 import threading
 import traceback
+from bdb import BdbQuit
 from contextlib import suppress
 from importlib.machinery import ModuleSpec
 from pathlib import Path
@@ -80,6 +81,8 @@ def run(path: Optional[str], names: Dict[str, Any]) -> Dict[str, Any]:
 def explained(error: BaseException, names: Dict[str, Any]) -> str:
     if isinstance(error, KeyboardInterrupt):
         return "the script was interrupted"
+    if isinstance(error, BdbQuit):
+        return "pdb ended the script: it was quit, or had no input; use breakpoint() at a terminal"
     if isinstance(error, NameError):
         machines = ", ".join(variable(machine.name) for machine in names["machines"])
         return f"{told(error)}\n  the machines are {machines}"

@@ -74,6 +74,7 @@ pub(super) fn role(ask: &ScriptRequest) -> RequestRole<'_> {
         }
         ScriptRequest::Test(
             TestVerb::Hello
+            | TestVerb::AtBreakpoint(_)
             | TestVerb::LogConsoles { .. }
             | TestVerb::Imported { .. }
             | TestVerb::Finished { .. },
