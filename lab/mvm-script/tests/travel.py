@@ -60,3 +60,26 @@ assert [failed.step(1001, count) for count in (-9, -1, 0, 1, 2, 9)] == [0, 0, 10
 assert failed.step(1500, -1) == 1001 and failed.is_complete
 for end, end_us in [(None, 1999), ({"at_ns": 3_000_500, "verdict": "interrupted"}, 2999)]:
     assert (timeline(end).end_us, timeline(end).is_complete) == (end_us, False)
+assert failed.failure is None
+
+EVIDENCE = [{"at_ms": 2, "message": "Traceback (most recent call last):\n  File\nlost\x1b"}]
+FILES = {
+    "simulation.json": [{"end": {"at_ns": 9_000_000, "verdict": "failed"}}],
+    "events.jsonl": [
+        {"at_ms": 5, "event": "note", "text": "operation      ok"},
+        {"at_ms": 5, "event": "note", "text": "read           80"},
+        {"at_ms": 6, "event": "note", "text": "later"},
+        {"at_ms": 9, "event": "run_ended", "verdict": "failed", "evidence": EVIDENCE},
+    ],
+    "history.jsonl": [{"time": 2_400_000, "process": 0, "type": "ok", "f": "read", "node": "a"}, 7],
+}
+with tempfile.TemporaryDirectory() as directory:
+    for name, lines in FILES.items():
+        Path(directory, name).write_text("\n".join(map(json.dumps, lines)))
+    Path(directory, "a-console.log").write_text("[     0.004] second\n")
+    Path(directory, "b-console.log").write_text("[     0.001] first\n")
+    run = Timeline(Path(directory))
+    assert repr(run.failure) == "   0    0.002999s  failure: lost"
+    assert [event.text for event in run.events[1:]] == ["later", "the run ended: failed"]
+    assert repr(run.operations()) == "   0    0.002400s  a: process 0 ok read null"
+    assert [(it.time, it.text) for it in run.logs()] == [(0.0015, "b: first"), (0.0045, "a: second")]

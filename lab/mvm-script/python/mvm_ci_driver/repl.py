@@ -124,7 +124,7 @@ def run(engine: Engine, names: Dict[str, Any], banner: str = BANNER) -> None:
     prompt.raw_input = above.ask  # type: ignore[method-assign]
     machines = ", ".join(variable(machine.name) for machine in names["machines"])
     try:
-        prompt.interact(banner=banner.format(machines=machines), exitmsg="")
+        prompt.interact(banner=banner.replace("{machines}", machines, 1), exitmsg="")
     except SystemExit:
         # exit() and quit() end the prompt normally.
         pass

@@ -20,8 +20,9 @@ from mvm_ci_driver.timeline import MICROSECONDS, Event, Events, Timeline, show
 
 BANNER = """\
 Machines: {{machines}}. The run has {events} events in {end}; this is its beginning.
-events(), goto(SECONDS), goto(event=N), goto("end"), step(), step(-1), bisect(NAME, "...")
-NAME.succeed("...") and NAME.shell_interact() use a copy, which the next move discards.
+{failure}events(), operations() and logs() list the run; goto(logs("PATTERN")[0]) goes to an entry.
+goto(SECONDS), goto(event=N), goto("end"), step(), step(-1), bisect(NAME, "...")
+NAME.succeed("..."), .shell_interact() and .core("PROGRAM") use a copy, which each move discards.
 help(goto) shows details. Ctrl-C ends a move or a wait, Ctrl-D quits.\
 """
 # The lines of events at a stop, and of a failed command's output.
@@ -36,14 +37,22 @@ class Travel:
 
     def events(self, pattern: str = "") -> Events:
         """Returns the events of the original run whose text matches a regular expression."""
-        return Events(event for event in self._timeline.events if re.search(pattern, event.text))
+        return self._timeline.events._matching(pattern)
+
+    def operations(self, pattern: str = "") -> Events:
+        """Like events(), for the invocations and completions of the clients' operations."""
+        return self._timeline.operations()._matching(pattern)
+
+    def logs(self, pattern: str = "") -> Events:
+        """Like events(), for the lines of all services, journals and consoles."""
+        return self._timeline.logs()._matching(pattern)
 
     def now(self) -> float:
         """Returns the time of the last move in seconds, however long commands have run since."""
         return float(self._position()["at_us"] / MICROSECONDS)
 
     def goto(self, time: Duration | Event | str | None = None, *, event: int | None = None) -> None:
-        """Goes to a time in seconds, to "end", or to just after an event or an event's number.
+        """Goes to a time in seconds, "end", or just after "failure", an event, operation or line.
 
         Every move discards all that was done at the prompt, so goto(now()) gives a fresh copy.
         """
@@ -55,6 +64,8 @@ class Travel:
                 raise ValueError(f"there is no event {event}: the last one is {count - 1}")
             time = self._timeline.events[event]
         self._print_stop(self._move(self._time_us(time)))
+        if isinstance(time, Event) and time not in self._timeline.events:
+            print(time)
 
     def step(self, count: int = 1) -> None:
         """Goes `count` events forward, or back if negative. Simultaneous events count as one."""
@@ -120,6 +131,8 @@ class Travel:
         end_us = self._timeline.end_us
         if time == "end":
             return end_us
+        if time == "failure" and (time := self._timeline.failure) is None:
+            raise ValueError("this run has no failure")
         if isinstance(time, Event):
             time = time.time
         elif isinstance(time, timedelta):
@@ -128,7 +141,7 @@ class Travel:
             time = float(time.rstrip("s"))
         if not isinstance(time, (int, float)):
             found = "a list" if isinstance(time, list) else repr(time)
-            raise TypeError(f'expected seconds, one event or "end", found {found}')
+            raise TypeError(f'expected seconds, one event, "failure" or "end", found {found}')
         if not 0 <= round(time * MICROSECONDS, 0) <= end_us:
             raise ValueError(f"{time}s is not within the run, which ends at {show(end_us)}")
         return round(time * MICROSECONDS)
@@ -208,10 +221,12 @@ def run(engine: Engine, names: dict[str, Any], directory: str) -> None:
     """Opens the prompt for the run in `directory`."""
     timeline = Timeline(Path(directory))
     travel = Travel(engine, [value for value in names.values() if isinstance(value, Machine)], timeline)
-    for name in ("events", "now", "goto", "step", "bisect"):
+    for name in ("events", "operations", "logs", "now", "goto", "step", "bisect"):
         if names.get(name) in names["machines"]:
             print(f"the machine {name} is machines[{names['machines'].index(names[name])}] here")
         names[name] = getattr(travel, name)
     if difference := travel._position()["difference"]:
         print(f"the replay is NOT EXACT: {difference}", flush=True)
-    repl.run(engine, names, BANNER.format(events=len(timeline.events), end=show(timeline.end_us)))
+    failure = f'goto("failure") goes to:\n{timeline.failure}\n' if timeline.failure else ""
+    banner = BANNER.format(events=len(timeline.events), end=show(timeline.end_us), failure=failure)
+    repl.run(engine, names, banner)
