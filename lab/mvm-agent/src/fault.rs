@@ -7,6 +7,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+/// Begins the name of each directory of cores in the shared directory.
+pub const CORES_PREFIX: &str = ".mvm-cores-";
+/// The most memory that a core contains.
+pub const CORE_BYTES_MAX: usize = 64 << 20;
+/// The kernel's log has this line when a crash begins to delay the end of a process.
+pub const DUMP_BEGINS: &str = "mvm-ci: dump begins";
+/// The line at the end of that delay. The number of its directory follows, if there is a core.
+pub const DUMP_ENDS: &str = "mvm-ci: dump ends";
+/// Begins the line between those two that reports the crash.
+pub const CRASH_REPORT: &str = "mvm-ci: fatal signal ";
+
+/// Returns whether a file in a directory of cores may have this character in its name.
+pub fn is_plain(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "._+-".contains(character)
+}
+
 /// A change of the guest, or a question about it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Order {
@@ -41,6 +57,31 @@ pub enum Order {
         /// The server's TCP port.
         port: u16,
     },
+    /// Handles a crash. The kernel gives this order, with its core as standard input.
+    Crashed(Crash),
+    /// Answers with all threads, and with the processes of the test, likely servers first.
+    Threads,
+    /// Saves in the named directory a core of a running process, of at most so many bytes.
+    Core(String, i32, usize),
+    /// Adds the program and its libraries to the named directory of a crash.
+    CompleteCore(String),
+}
+
+/// A process that dumps core. `kernel.core_pattern` has the fields as an array, in this order.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Crash {
+    /// The level of the lines in the kernel's log.
+    pub log_level: u8,
+    /// Whether to log a [`CRASH_REPORT`].
+    pub is_reported: bool,
+    /// Whether to save a core for the host.
+    pub is_saved: bool,
+    /// The process.
+    pub pid: i32,
+    /// The signal.
+    pub signal: i32,
+    /// The process's own limit for a core in its working directory.
+    pub limit_bytes: u64,
 }
 
 /// The result of an [`Order`]. Each order sets the field that it names.
@@ -56,6 +97,8 @@ pub struct Answer {
     pub server: FoundServer,
     /// The life of the server that was looked at.
     pub life: Life,
+    /// The state and the kernel stack of each thread, for people.
+    pub threads: String,
 }
 
 /// The server of a port.

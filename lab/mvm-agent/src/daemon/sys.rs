@@ -1,7 +1,7 @@
 //! The few system calls for which `rustix` has no safe function. Nothing else in the crate is unsafe.
 #![expect(
     unsafe_code,
-    reason = "signalfd, starting programs with all that they are to be, signals and limits by number, ioctls of the random device and of disks, packet addresses, the clocks' speed and adopting an inherited descriptor"
+    reason = "signalfd, ptrace, starting programs with all that they are to be, signals and limits by number, ioctls of the random device and of disks, packet addresses, the clocks' speed and adopting an inherited descriptor"
 )]
 
 use std::convert::Infallible;
@@ -65,6 +65,28 @@ pub(super) fn signal_writes(reader: &OwnedFd, signal: i32) -> io::Result<()> {
         check(libc::fcntl(number, F_SETSIG, signal))?;
         check(libc::fcntl(number, libc::F_SETFL, libc::O_ASYNC))
     }
+}
+
+/// Asks a thread to stop until the calling thread has ended.
+pub(super) fn interrupt(thread: i32) -> io::Result<()> {
+    // SAFETY: these requests take only numbers.
+    unsafe {
+        check(libc::ptrace(libc::PTRACE_SEIZE, thread, 0_usize, 0_usize) as _)?;
+        check(libc::ptrace(libc::PTRACE_INTERRUPT, thread, 0_usize, 0_usize) as _)
+    }
+}
+
+/// Returns the general registers of a thread, once [`interrupt`] has stopped it.
+pub(super) fn registers(thread: i32) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0_u8; size_of::<libc::user_regs_struct>()];
+    let (iov_base, iov_len) = (bytes.as_mut_ptr().cast(), bytes.len());
+    let (mut buffer, set) = (
+        libc::iovec { iov_base, iov_len },
+        libc::NT_PRSTATUS as usize,
+    );
+    // SAFETY: the kernel writes only to `buffer`, and within the bytes that it describes.
+    check(unsafe { libc::ptrace(libc::PTRACE_GETREGSET, thread, set, &raw mut buffer) } as _)?;
+    Ok(bytes)
 }
 
 /// What [`spawn`] starts.

@@ -2,6 +2,7 @@
 
 mod damage;
 mod data_files;
+mod dump;
 mod file_systems;
 mod fill;
 mod paths;
@@ -43,6 +44,10 @@ fn carry_out(order: Order) -> io::Result<Answer> {
         Order::Damage { path, damage, seed } => answer.files = damage::damage(&path, damage, seed)?,
         Order::FindServer { port, services } => answer.server = server::find(port, services)?,
         Order::Look { owner, port } => answer.life = server::life(&owner, port)?,
+        Order::Crashed(crash) => dump::handle_crash(crash)?,
+        Order::Threads => dump::describe_threads(&mut answer)?,
+        Order::Core(name, pid, bytes_max) => dump::save_live(&name, pid, bytes_max)?,
+        Order::CompleteCore(name) => dump::complete(&name)?,
     }
     Ok(answer)
 }

@@ -157,7 +157,7 @@ fn units(cgroups: &str) -> Vec<String> {
 }
 
 /// Reads a file of a process that may end meanwhile.
-fn text(path: impl AsRef<Path>) -> String {
+pub(super) fn text(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
