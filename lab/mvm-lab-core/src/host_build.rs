@@ -104,7 +104,9 @@ async fn build_if_missing(build: &HostBuild) -> io::Result<()> {
 }
 
 fn reuse_notice(build: &HostBuild) -> String {
-    let age = mvm_clock::unix_time().saturating_sub(modified(&build.path()).unwrap_or_default());
+    // The host's time, also in a deterministic run: it only goes to stderr.
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    let age = now.saturating_sub(modified(&build.path()).unwrap_or_default());
     format!(
         "reusing {}, which is {} old; to rebuild it, delete it or write \
          {{ run = \"...\", always = true }}",
