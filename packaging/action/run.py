@@ -389,8 +389,7 @@ def pass_on(talk: IO[str], complaints: list[str]) -> None:
 
 
 def event_files(runs: Path) -> list[Path]:
-    files = [*runs.glob("*/events.jsonl"), *runs.glob("shard-*-of-*/*/events.jsonl")]
-    return sorted(file for file in files if not file.parent.is_symlink())
+    return sorted([*runs.glob("*/events.jsonl"), *runs.glob("shard-*-of-*/*/events.jsonl")])
 
 
 def read_outcomes(runs: Path) -> dict[Path, dict[str, Any]]:

@@ -5,6 +5,7 @@ use std::{
     fs, io,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 /// The file that marks the directory of a shard.
@@ -31,34 +32,32 @@ pub fn create(runs: &Path) -> io::Result<bool> {
     Ok(fs::read_to_string(ignore).is_ok_and(|text| text == IGNORE))
 }
 
-/// Points `latest` to a run that has ended. With a word for its `failure`, it also becomes
-/// `latest-failed` and `failed/NAME-FAILURE`. Links to runs that are gone are removed.
+/// Points `latest/run` to a run that has ended. With a word for its `failure`, it also becomes
+/// `latest/failure` and `failed/NAME-FAILURE`. Links to runs that are gone are removed.
+///
+/// The links are in subdirectories, so that `*/verdict.json` still matches each run once.
 pub fn link(run: &Path, failure: Option<&str>) -> io::Result<()> {
     let runs = parents(run).pop().unwrap_or_default();
     if !create(&runs)? {
         return Ok(());
     }
-    let target = run.strip_prefix(&runs).map_err(io::Error::other)?;
-    let (failed, latest_failed) = (runs.join("failed"), runs.join("latest-failed"));
-    replace_link(target, &runs.join("latest"))?;
-    if let Some(failure) = failure {
-        fs::create_dir_all(&failed)?;
-        let name = run.file_name().unwrap_or_default().display();
-        let link = failed.join(format!("{name}-{failure}"));
-        replace_link(&Path::new("..").join(target), &link)?;
-        replace_link(target, &latest_failed)?;
+    let target = Path::new("..").join(run.strip_prefix(&runs).map_err(io::Error::other)?);
+    let name = run.file_name().unwrap_or_default().display();
+    let latest = [Some("run"), failure.and(Some("failure"))];
+    let failed = failure.map(|failure| format!("{name}-{failure}"));
+    for (directory, names) in [("latest", &latest[..]), ("failed", &[failed.as_deref()])] {
+        let directory = runs.join(directory);
+        fs::create_dir_all(&directory)?;
+        let new = Vec::from_iter(names.iter().flatten().map(|name| directory.join(name)));
+        entries(&directory)
+            .filter(|old| old.is_symlink() && (new.contains(old) || !old.exists()))
+            .try_for_each(fs::remove_file)?;
+        new.iter().try_for_each(|link| symlink(&target, link))?;
+        // Scripts take the first entry of `ls -t` for the latest run.
+        let earlier = run.metadata()?.modified()? - Duration::from_secs(1);
+        fs::File::open(directory)?.set_modified(earlier)?;
     }
-    let links = entries(&failed).chain([latest_failed]);
-    links
-        .filter(|link| link.is_symlink() && !link.exists())
-        .try_for_each(fs::remove_file)
-}
-
-fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
-    if link.is_symlink() {
-        fs::remove_file(link)?;
-    }
-    symlink(target, link)
+    Ok(())
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> {
@@ -92,15 +91,15 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let runs = directory.path();
         let target = |link| fs::read_link(runs.join(link)).unwrap_or_default();
-        let targets = || ["latest", "latest-failed", "failed/a-crash"].map(target);
+        let targets = || ["latest/run", "latest/failure", "failed/a-crash"].map(target);
         add(runs, "a", Some("crash"));
         add(runs, "b", None);
-        assert_eq!(targets(), ["b", "a", "../a"].map(PathBuf::from));
+        assert_eq!(targets(), ["../b", "../a", "../a"].map(PathBuf::from));
         fs::remove_dir_all(runs.join("a")).unwrap();
         fs::create_dir(runs.join("shard")).unwrap();
         fs::write(runs.join("shard").join(SHARD_FILE), "").unwrap();
         add(runs, "shard/c", None);
-        assert_eq!(targets(), ["shard/c", "", ""].map(PathBuf::from));
+        assert_eq!(targets(), ["../shard/c", "", ""].map(PathBuf::from));
         assert!(runs.join(".gitignore").exists());
     }
 

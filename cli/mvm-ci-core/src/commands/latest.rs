@@ -41,7 +41,7 @@ pub(super) fn run_folder(
     fits: fn(&Path) -> bool,
 ) -> CommandResult<PathBuf> {
     let runs = match named {
-        _ if can_be_replayed(named) => return Ok(named.to_owned()),
+        _ if can_be_replayed(named) => return Ok(resolved(named.to_owned())),
         _ if named == LATEST => runs,
         _ if runs_in(named).next().is_some() => named,
         _ => return Ok(named.to_owned()),
@@ -56,6 +56,16 @@ fn latest_failed(runs: &Path, fits: fn(&Path) -> bool) -> Option<PathBuf> {
     runs_in(runs)
         .filter(|folder| has_failed(folder) && fits(folder) && !folder.join(CANDIDATE).exists())
         .max_by_key(|folder| (start_ms(folder), folder.clone()))
+        .map(resolved)
+}
+
+/// Follows a link such as `latest/run`, which the command's own runs would change.
+fn resolved(folder: PathBuf) -> PathBuf {
+    match folder.canonicalize() {
+        // A trailing slash would hide the link.
+        Ok(target) if folder.components().as_path().is_symlink() => target,
+        _ => folder,
+    }
 }
 
 fn runs_in(runs: &Path) -> impl Iterator<Item = PathBuf> {
@@ -108,6 +118,8 @@ mod tests {
         let latest = add("a", 5, "failed", RECORD_FILE);
         let older = add("copied-later", 4, "failed", RECORD_FILE);
         assert_eq!(latest_failed(runs.path(), |_| true), Some(latest));
+        std::os::unix::fs::symlink(&older, runs.path().join("b")).unwrap();
+        assert!(resolved(runs.path().join("b/")).ends_with("copied-later"));
         let fits = |folder: &Path| !folder.ends_with("a");
         assert_eq!(latest_failed(runs.path(), fits), Some(older));
     }

@@ -80,8 +80,8 @@ impl Folder {
 
     /// A file of the only run, if it is there yet.
     fn of_run(&self, name: &str) -> Option<String> {
-        let run = fs::read_dir(self.path("runs")).ok()?.next()?.ok()?;
-        fs::read_to_string(run.path().join(name)).ok()
+        let mut runs = fs::read_dir(self.path("runs")).ok()?.flatten();
+        runs.find_map(|run| fs::read_to_string(run.path().join(name)).ok())
     }
 
     #[track_caller]

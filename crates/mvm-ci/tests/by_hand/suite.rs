@@ -74,7 +74,9 @@ fn a_failure_hides_no_other_test() {
     ] {
         assert!(junit.contains(part), "{part} in {junit}");
     }
-    assert_eq!(fs::read_dir(folder.path().join("runs")).unwrap().count(), 4);
+    let runs = fs::read_dir(folder.path().join("runs")).unwrap().flatten();
+    let runs = runs.filter(|run| run.path().join("verdict.json").exists());
+    assert_eq!(runs.count(), 4);
 }
 
 #[test]
@@ -87,6 +89,10 @@ fn tests_are_repeated_and_chosen_by_their_names() {
     let told = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{told}");
     assert!(told.contains("2 of 2 passed"), "{told}");
+    let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    let lines: Vec<serde_json::Value> = lines.map(Result::unwrap).collect();
+    assert!(lines.iter().all(|line| line["folder"].is_string()));
+    assert_eq!(lines.last().unwrap()["runs"][1]["verdict"], "passed");
     let listed = run(folder.path(), &["bad", "good", "--filter", "oo", "--list"]);
     let listed = String::from_utf8_lossy(&listed.stdout);
     assert!(

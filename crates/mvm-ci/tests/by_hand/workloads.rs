@@ -122,6 +122,9 @@ fn a_violation_ends_the_run_which_is_replayed_and_shrunk() {
     let said = test.expect("test . --time 1h --seed 1", 1, "process 0 ");
     assert!(!said.contains("the leader changed"), "{said}");
     let run = test.run_of(&said);
+    assert!(said.contains("mvm-ci regress ") && !said.contains("mvm-ci debug "));
+    let verdict = test.read("mvm-ci-runs/latest/failure", "verdict.json");
+    assert!(verdict.contains("likely_cause"), "{verdict}");
     assert_eq!(test.saved(&run)["broken"], "safety");
     assert!(test.read(&run, "report.html").contains("process 0 "));
     let check = format!("check {run}/history.jsonl --model register");
@@ -374,7 +377,7 @@ fn a_hunt_runs_episodes_from_one_checkpoint_until_one_fails() {
     test.write(
         "client.py",
         &format!(
-            "import glob\nruns = glob.glob('mvm-ci-runs/.*')\n{}",
+            "import glob\nruns = glob.glob('mvm-ci-runs/.*-*')\n{}",
             test.read(".", "client.py")
         ),
     );

@@ -60,12 +60,7 @@ networks: { back: { ipam: { config: [{ subnet: 10.9.0.0/24 }] } } }
     ] {
         assert_eq!(output.matches(line).count(), 2, "{line}: {output}");
     }
-    let run = std::fs::read_dir(project.path().join("mvm-ci-runs"))
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap()
-        .path();
+    let run = project.path().join("mvm-ci-runs/latest/run");
     let log = std::fs::read_to_string(run.join("migrate-main.log")).unwrap();
     assert_has(
         &log,

@@ -31,12 +31,7 @@ data_disk_mib = 64
     );
     project.write("test.py", include_str!("machines.py"));
     project.check(&["test", "."], 0);
-    let run = std::fs::read_dir(project.path().join("mvm-ci-runs"))
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap()
-        .path();
+    let run = project.path().join("mvm-ci-runs/latest/run");
     let read = |name: &str| std::fs::read_to_string(run.join(name)).unwrap();
     let started = "pid 1, user 70:71 90, in /store, hello web, home /store, files 1048576, given";
     assert_has(&read("web-main.log"), &[started, "stopped by INT"]);

@@ -71,6 +71,9 @@ fn episodes_branch_and_only_a_failure_that_replays_counts() {
     let (mut verdicts, mut faults) = (Vec::new(), 0);
     for entry in fs::read_dir(ran.folder().parent().unwrap()).unwrap() {
         let folder = entry.unwrap().path();
+        if !folder.join("events.jsonl").exists() {
+            continue;
+        }
         verdicts.push(read(&folder, "verdict.json")["exit_code"].as_u64().unwrap());
         faults += read(&folder, "workload.json")["faults"]
             .as_array()
