@@ -48,6 +48,7 @@ struct File {
     properties: Value,
     remarks: Value,
     likely_cause: Value,
+    cores: Value,
 }
 
 /// What the run came to.
@@ -69,6 +70,7 @@ pub(crate) struct Outcome {
     pub(crate) properties: Properties,
     /// Clauses that qualify the verdict, such as the machines that faults spared.
     pub(crate) remarks: Vec<String>,
+    pub(crate) cores: Value,
     pub(crate) likely_cause: Option<LikelyCause>,
 }
 
@@ -126,6 +128,7 @@ impl Outcome {
             exits: Exit::all(&file.exits),
             properties: serde_json::from_value(file.properties).unwrap_or_default(),
             remarks: words(&file.remarks),
+            cores: file.cores,
             likely_cause: serde_json::from_value(file.likely_cause).ok(),
         }
     }

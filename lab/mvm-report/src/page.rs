@@ -11,6 +11,7 @@ use crate::{
     findings::{self, Finding, Layout, Role, Rows},
     focus::Focus,
     history::{End, History, Operation},
+    json::{elements, strings},
     outcome::{Outcome, sign},
     properties,
     text::{counted, duration, escape, folded, grouped, link},
@@ -95,11 +96,7 @@ pub(crate) fn render_run(
     page += &head(&title, &outcome, lost);
     page += &objections(&history, &outcome, &findings);
     page += &exits::section(&outcome.exits);
-    let cause = outcome.likely_cause.as_ref().map(ToString::to_string);
-    if let Some(cause) = cause.filter(|cause| !cause.is_empty()) {
-        page += "<section id=\"cause\">\n<h2>Near the failure</h2>\n";
-        page += &format!("<pre tabindex=\"0\">{}</pre></section>\n", escape(&cause));
-    }
+    page += &near_failure(&outcome);
     page += &commands(&outcome, workload, next);
     page += &facts(inputs, &story, &outcome);
     let coverage = workload.map(|workload| coverage::section(workload.coverage()));
@@ -171,6 +168,26 @@ fn head(title: &str, outcome: &Outcome, lost: Option<u64>) -> String {
         verdict.word(),
         lost.unwrap_or_default(),
     )
+}
+
+/// Returns the section with the likely cause and the stacks of crashes.
+fn near_failure(outcome: &Outcome) -> String {
+    let mut text = String::from_iter(outcome.likely_cause.iter().map(ToString::to_string));
+    for core in elements(&outcome.cores) {
+        let _ = writeln!(
+            text,
+            "{} on {} left a core",
+            core["process"], core["machine"]
+        );
+        for frame in strings(&core["frames"]) {
+            let _ = writeln!(text, "    {frame}");
+        }
+    }
+    if text.is_empty() {
+        return text;
+    }
+    let text = escape(&text);
+    format!("<section id=\"cause\">\n<h2>Near the failure</h2>\n<pre>{text}</pre></section>\n")
 }
 
 fn commands(outcome: &Outcome, workload: Option<&Workload>, next: &str) -> String {
