@@ -1,9 +1,10 @@
 //! `mvm-ci debug`: loads a deterministic run, and replays it for each move of the prompt.
 
 use std::{
+    io,
+    os::fd::AsFd as _,
     path::{Path, PathBuf},
     pin::pin,
-    process::ExitCode,
     time::Duration,
 };
 
@@ -17,9 +18,11 @@ use mvm_lab_core::{
 use mvm_script::{Debugger, ScriptError};
 use mvm_text::quoted;
 use mvm_verdict::Code;
+use rustix::stdio::dup2_stdout;
 
 use super::{
     past_run::{Files, Opening, PastRun, RunRoot},
+    result::CommandOutcome,
     run,
 };
 use crate::{
@@ -48,7 +51,7 @@ enum DebugError {
 
 exit_code!(USAGE for DebugError);
 
-pub(super) async fn debug(arguments: DebugArgs) -> CommandResult<ExitCode> {
+pub(super) async fn debug(arguments: DebugArgs) -> CommandResult<CommandOutcome> {
     let lab = RunArgs {
         cold: false,
         capture: false,
@@ -80,11 +83,17 @@ pub(super) async fn debug(arguments: DebugArgs) -> CommandResult<ExitCode> {
     let debugger = Debugger::new(&replayer, run::colours()).map_err(ScriptError::from)?;
     let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
     let interrupted = pin!(interrupts.next().map(runner::interrupted));
+    // The prompt inherits standard output, which `--json` reserves for the result.
+    let stdout = io::stdout().as_fd().try_clone_to_owned()?;
+    if arguments.json {
+        dup2_stdout(io::stderr()).map_err(io::Error::from)?;
+    }
     let outcome = debugger.run(&folder, interrupted).await;
+    dup2_stdout(stdout).map_err(io::Error::from)?;
     outcome.map_err(|failure| {
         CommandError::new(failure.conclusion().verdict().exit_code(), failure)
     })?;
-    Ok(ExitCode::SUCCESS)
+    Ok(CommandOutcome::new(0).with_folder(&folder))
 }
 
 fn read(folder: &Path) -> CommandResult<OriginalRun> {

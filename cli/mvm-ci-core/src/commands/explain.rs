@@ -3,10 +3,8 @@
 
 use std::{
     fs,
-    io::{self, Write as _},
     num::NonZeroUsize,
     path::Path,
-    process::ExitCode,
     time::{Duration, Instant},
 };
 
@@ -33,7 +31,9 @@ use serde::Serialize;
 
 use super::{
     past_run::{Files, Opening, PastRun, RunRoot},
-    replay, run,
+    print_error, replay,
+    result::CommandOutcome,
+    run,
 };
 use crate::{
     cli::ExplainArgs,
@@ -92,7 +92,7 @@ struct Explainer<'a> {
     runs: &'a Path,
 }
 
-pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<ExitCode> {
+pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<CommandOutcome> {
     let is_deterministic = |folder: &Path| matches!(OriginalRun::read(folder), Ok(Some(_)));
     let opening = Opening {
         test: arguments.test.as_deref(),
@@ -128,8 +128,11 @@ pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<ExitCod
     };
     let ending = ended.as_ref().map_or(Ending::Error, |ending| *ending);
     // Without a branch, an earlier explanation stays.
-    let is_conclusive = !samples.all().is_empty() && publish(&arguments, &samples, ending)?;
-    let notice = match ended? {
+    let published = (!samples.all().is_empty()).then(|| publish(&arguments, &samples, ending));
+    let published = published.transpose()?;
+    let mut findings = published.iter().flat_map(|it| &it.findings);
+    let is_conclusive = findings.any(Finding::is_conclusive);
+    let notice = match ending {
         Ending::OutOfTime if !is_replayed => {
             "--for ended during the replay, before any branch; allow many times the replay's length\n"
         }
@@ -138,11 +141,16 @@ pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<ExitCod
         Ending::Finished | Ending::Error => "",
     };
     run::print_text(arguments.json, notice)?;
-    Ok(ExitCode::from(match (ending, is_conclusive) {
-        (Ending::Interrupted, _) => INTERRUPTED,
-        (_, false) => UNKNOWN,
-        (_, true) => 0,
-    }))
+    let mut outcome = match ended {
+        Err(error) => {
+            print_error(&error);
+            CommandOutcome::of_error(&error)
+        }
+        Ok(Ending::Interrupted) => CommandOutcome::new(INTERRUPTED),
+        Ok(_) => CommandOutcome::new(if is_conclusive { 0 } else { UNKNOWN }),
+    };
+    outcome.last_line = published.map(serde_json::to_value).transpose()?;
+    Ok(outcome.with_folder(folder))
 }
 
 impl Explainer<'_> {
@@ -279,30 +287,30 @@ fn budget_advice(replay: Duration, jobs: usize, allowed: Duration) -> Option<Str
     })
 }
 
-/// Prints and saves the results. Returns whether they support any conclusion.
-fn publish(arguments: &ExplainArgs, samples: &Samples, ending: Ending) -> CommandResult<bool> {
+/// Prints and saves the results.
+fn publish(
+    arguments: &ExplainArgs,
+    samples: &Samples,
+    ending: Ending,
+) -> CommandResult<Explanation> {
     let (folder, mut findings) = (&arguments.folder, findings::of(samples));
     for finding in findings.iter_mut().filter(|one| one.from_ms < one.to_ms) {
         finding.events = mvm_report::describe_interval(folder, finding.from_ms, finding.to_ms);
     }
-    let is_conclusive = findings.iter().any(Finding::is_conclusive);
     let samples = samples.all();
     run::print_text(arguments.json, &findings::text(&samples, &findings))?;
-    let line = serde_json::to_string(&Explanation {
+    let explanation = Explanation {
         version: 1,
         ending,
         samples,
         findings,
-    })? + "\n";
+    };
     let path = folder.join(mvm_report::EXPLANATION);
-    fs::write(&path, &line)
+    fs::write(&path, serde_json::to_string(&explanation)? + "\n")
         .with_context(|| format!("could not write {}", quoted(path.display())))?;
     let page = mvm_report::write(folder)?;
     run::print_text(arguments.json, &format!("\nreport: {}\n", page.display()))?;
-    if arguments.json {
-        io::stdout().write_all(line.as_bytes())?;
-    }
-    Ok(is_conclusive)
+    Ok(explanation)
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ mod qemu_opts;
 mod repl;
 mod replay;
 mod report;
+mod result;
 mod run;
 mod schedule;
 mod serve;
@@ -47,7 +48,7 @@ use std::{io::Write as _, process::ExitCode, time::Duration};
 use clap::{CommandFactory, FromArgMatches};
 use futures_util::future::LocalBoxFuture;
 
-use self::progress::Spinners;
+use self::{progress::Spinners, result::finish};
 use crate::{
     cli::{Cli, Command, FlowCommand, LogArgs, LogFormat, with_grouped_help},
     command_error::{CommandError, CommandResult, ErrorContext as _},
@@ -59,10 +60,15 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Parses the program's arguments and runs the command.
 pub fn main() -> ExitCode {
     let mut program = with_grouped_help(Cli::command());
-    match Cli::from_arg_matches(&program.get_matches_mut()) {
-        Ok(cli) => run(cli),
-        Err(error) => error.format(&mut program).exit(),
-    }
+    let words = Vec::from_iter(std::env::args_os());
+    let matches = program.try_get_matches_from_mut(&words);
+    let parsed = matches.and_then(|matches| {
+        Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))
+    });
+    run(parsed.unwrap_or_else(|error| {
+        result::print_usage_error(&error, &words);
+        error.exit()
+    }))
 }
 
 /// Runs a command. If it fails, prints the error with its causes.
@@ -90,15 +96,25 @@ fn dispatch(command: Command) -> CommandResult<ExitCode> {
             _ => Client.run(flow::flow(arguments)),
         },
         Command::Demo(arguments) => plain_if(arguments.json).run(demo::demo(arguments)),
+        Command::Test(arguments) if arguments.list => Plain.run(async { test::list(&arguments) }),
         Command::Test(arguments) if arguments.workload.hunt.is_some() && !arguments.json => {
-            Hunt.run(test::test(&arguments))
+            Hunt.run(finish("test", false, test::test(&arguments)))
         }
-        Command::Test(arguments) => plain_if(arguments.json).run(test::test(&arguments)),
-        Command::Replay(arguments) => {
-            plain_if(arguments.json || arguments.until.is_some()).run(replay::replay(arguments))
+        Command::Test(arguments) => {
+            plain_if(arguments.json).run(finish("test", arguments.json, test::test(&arguments)))
         }
-        Command::Shrink(arguments) => Progress.run(shrink::shrink(arguments)),
-        Command::Explain(arguments) => plain_if(arguments.json).run(explain::explain(arguments)),
+        Command::Replay(arguments) => plain_if(arguments.json || arguments.until.is_some())
+            .run(finish("replay", arguments.json, replay::replay(arguments))),
+        Command::Shrink(arguments) => plain_if(arguments.json).run(finish(
+            "shrink",
+            arguments.json,
+            shrink::shrink(arguments),
+        )),
+        Command::Explain(arguments) => plain_if(arguments.json).run(finish(
+            "explain",
+            arguments.json,
+            explain::explain(arguments),
+        )),
         Command::Image(command) => Progress.run(image::image(command)),
         Command::Run(arguments) => match (arguments.job, arguments.one_shot) {
             (Some(folder), _) => Plain.run(job_runner::run(&folder)),
@@ -107,13 +123,15 @@ fn dispatch(command: Command) -> CommandResult<ExitCode> {
         },
         Command::Client(arguments) => Plain.run(workload::client(arguments)),
         Command::Repl(arguments) => Plain.run(repl::repl(arguments)),
-        Command::Debug(arguments) => Plain.run(debug::debug(arguments)),
+        Command::Debug(arguments) => {
+            Plain.run(finish("debug", arguments.json, debug::debug(arguments)))
+        }
         Command::Up(arguments) => Plain.run(up::up(arguments)),
         Command::Ssh(arguments) => Plain.run(attach::ssh(arguments)),
         Command::Console(arguments) => Plain.run(attach::console(arguments)),
         Command::Doctor(arguments) => Plain.run(doctor::doctor(arguments)),
         Command::Merge(arguments) => Plain.run(async { test::merge(&arguments) }),
-        Command::Pack(arguments) => Plain.run(result::finish("pack", arguments.json, async {
+        Command::Pack(arguments) => Plain.run(finish("pack", arguments.json, async {
             pack::pack(&arguments)
         })),
         Command::Report(arguments) => Plain.run(async { report::report(&arguments) }),

@@ -1,8 +1,6 @@
 //! `mvm-ci replay`: repeats a deterministic run exactly, or the run of a workload with the faults
 //! that it saved.
 
-use std::process::ExitCode;
-
 use mvm_lab_core::{
     event::{Event, Listener},
     report,
@@ -16,11 +14,12 @@ use mvm_workload_core::record::Record;
 use super::{
     deterministic::DeterministicError,
     past_run::{Files, Opening, PastRun},
+    result::CommandOutcome,
     run,
 };
 use crate::{cli::ReplayRunArgs, command_error::CommandResult};
 
-pub(super) async fn replay(arguments: ReplayRunArgs) -> CommandResult<ExitCode> {
+pub(super) async fn replay(arguments: ReplayRunArgs) -> CommandResult<CommandOutcome> {
     let opening = Opening {
         test: arguments.test.as_deref(),
         files: if arguments.recorded {
@@ -66,7 +65,7 @@ pub(super) async fn replay(arguments: ReplayRunArgs) -> CommandResult<ExitCode> 
         run::print_text(arguments.json, &reproduction(property, &report))?;
     }
     run::print_folder(arguments.json, &report)?;
-    Ok(ExitCode::from(report.verdict().exit_code()))
+    Ok(CommandOutcome::of_run(&report).with_path("original", folder))
 }
 
 /// Returns a line that says whether a replay violated the property `name` again.

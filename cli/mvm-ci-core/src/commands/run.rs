@@ -1,6 +1,9 @@
 //! Options and output shared by the commands that run a lab.
 
-use std::io::{IsTerminal, Write};
+use std::{
+    io::{IsTerminal, Write},
+    path::Path,
+};
 
 use mvm_lab_core::{
     environment::{AcceleratorRequest, EnvironmentOptions},
@@ -9,9 +12,13 @@ use mvm_lab_core::{
     report::Colours,
     run_folder::shell_line,
     runner::{Report, RunOptions},
+    runs_directory,
 };
 use mvm_machine_core::accelerator::Accelerator;
+use mvm_report::LikelyCause;
+use mvm_verdict::Verdict;
 use rustix::io::Errno;
+use serde_json::Value;
 
 pub(super) use super::live::live;
 use super::{live::AboveSpinners, no_colour, qemu_opts::QEMU_OPTS};
@@ -95,10 +102,41 @@ pub(super) fn colours() -> Colours {
     }
 }
 
-/// Prints the path of the run folder.
+/// Links a run that has ended, and prints the advice on it and the path of its folder.
 pub(super) fn print_folder(json: bool, report: &Report) -> CommandResult<()> {
     let folder = shell_line(&[report.folder.to_string_lossy().into_owned()]);
-    print_text(json, &format!("run folder: {folder}\n"))
+    link(report);
+    let advice = advice(&report.folder);
+    print_text(json, &format!("{advice}run folder: {folder}\n"))
+}
+
+/// Makes a run the latest one, and names a failure by its code.
+pub(super) fn link(report: &Report) {
+    let decisive = report.conclusion.decisive();
+    let failure = decisive.filter(|_| report.verdict() == Verdict::Failed);
+    // Nothing depends on links, and some file systems have none.
+    let _ = runs_directory::link(&report.folder, failure.map(|it| it.evidence.code.name()));
+}
+
+/// Returns the content of a run's `verdict.json`, or null.
+pub(super) fn read_verdict(folder: &Path) -> Value {
+    let text = std::fs::read(folder.join("verdict.json")).unwrap_or_default();
+    serde_json::from_slice(&text).unwrap_or_default()
+}
+
+/// Returns the lines with the likely cause and the next commands, if the run has failed.
+pub(super) fn advice(folder: &Path) -> String {
+    let file = read_verdict(folder);
+    if file["verdict"] != Verdict::Failed.word() {
+        return String::new();
+    }
+    let cause = serde_json::from_value::<LikelyCause>(file["likely_cause"].clone());
+    let mut text = cause.map(|cause| cause.to_string()).unwrap_or_default();
+    let path = shell_line(&[folder.to_string_lossy().into_owned()]);
+    for (command, purpose) in mvm_report::next_commands(folder) {
+        text += &format!("{}: mvm-ci {command} {path}\n", purpose.to_lowercase());
+    }
+    text
 }
 
 /// Prints human-readable text to standard output, or to standard error with `--json`.

@@ -96,7 +96,7 @@ fn without_a_name_the_first_lines_say_what_runs_and_how_to_run_the_users_test() 
              mvm-ci: to run your own test: mvm-ci test {test}\n"
         );
         assert!(stderr.starts_with(&expected), "{file}: {stderr}");
-        assert!(output.stdout.is_empty(), "{file}");
+        serde_json::from_slice::<serde_json::Value>(&output.stdout).expect(file);
     }
     let named = Case::new(&["test", "cluster", "--junit", "/dev/null/junit.xml"]);
     assert!(!named.check(USAGE, &[]).contains("no test is named"));
@@ -314,4 +314,19 @@ fn a_misspelt_variable_is_named() {
     Case::new(&serve)
         .env("MVM_CI_SLOT", "x")
         .check(UNFIT, &words);
+}
+
+#[test]
+fn with_json_an_error_is_the_only_line() {
+    for command in "test replay shrink explain debug pack regress".split(' ') {
+        for argument in ["t.toml", "missing", "--wrong"] {
+            let mut case = Case::new(&[command, argument, "--json"]);
+            fs::write(case.path().join("t.toml"), "wrong = 1").unwrap();
+            let output = case.command.output().unwrap();
+            let result: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+            assert_eq!(result["command"], command);
+            assert_eq!(result["exit_code"], output.status.code().unwrap());
+            assert!(result["error"].is_string(), "{result}");
+        }
+    }
 }

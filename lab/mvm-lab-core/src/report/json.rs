@@ -42,3 +42,25 @@ fn lines(test: Option<String>, mut output: impl Write + Send + 'static) -> Liste
         let _ = output.write_all(&line).and_then(|()| output.flush());
     })
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_lists_all_events() {
+        let (_, source) = include_str!("../event.rs")
+            .split_once("pub enum Event {")
+            .unwrap();
+        let variants = source.lines().take_while(|line| *line != "}");
+        let variants = variants.filter_map(|line| line.trim().strip_suffix(" {"));
+        let mut events = Vec::from_iter(variants.chain(["HuntEnded"]).map(str::to_lowercase));
+        let (_, table) = include_str!("../../../../docs/events.md")
+            .split_once("## Events")
+            .unwrap();
+        let cells = table.lines().filter_map(|row| row.split('|').nth(1));
+        let names = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+        let mut listed = Vec::from_iter(names.map(|name| name.replace('_', "")));
+        events.sort();
+        listed.sort();
+        assert_eq!(listed, events);
+    }
+}

@@ -7,7 +7,6 @@ use std::{
     fmt::Write as _,
     fs,
     path::{Path, PathBuf},
-    process::ExitCode,
     time::{Duration, Instant},
 };
 
@@ -17,6 +16,7 @@ use mvm_lab_core::{
     interrupts::Interrupts,
     run_folder::shell_line,
     runner::{self, Report, RunOptions},
+    runs_directory,
     simulation::OriginalRun,
 };
 use mvm_machine_core::status::Status;
@@ -32,7 +32,9 @@ use self::branches::CandidateBranches;
 use super::{
     latest,
     past_run::{Files, Opening, PastRun},
-    replay, run,
+    replay,
+    result::CommandOutcome,
+    run,
 };
 use crate::{
     cli::ShrinkArgs,
@@ -78,7 +80,7 @@ struct Shrinker<'a> {
     smallest: PathBuf,
 }
 
-pub(super) async fn shrink(arguments: ShrinkArgs) -> CommandResult<ExitCode> {
+pub(super) async fn shrink(arguments: ShrinkArgs) -> CommandResult<CommandOutcome> {
     // A script may fail although its workload has passed.
     let has_violation = |folder: &Path| Record::read(folder).is_ok_and(|run| run.has_failure());
     let opening = Opening {
@@ -101,7 +103,7 @@ pub(super) async fn shrink(arguments: ShrinkArgs) -> CommandResult<ExitCode> {
     }
     if let Some(property) = &record.property {
         run::print_text(
-            false,
+            arguments.json,
             &format!("looking for a violation of {}\n", quoted(property)),
         )?;
     }
@@ -135,10 +137,13 @@ pub(super) async fn shrink(arguments: ShrinkArgs) -> CommandResult<ExitCode> {
     if !is_trouble {
         // The result may be the original run, which has no such file.
         let _ = fs::remove_file(shrinker.smallest.join(latest::CANDIDATE));
+        if shrinker.smallest != past.folder {
+            let _ = runs_directory::link(&shrinker.smallest, Some("shrunk"));
+        }
     }
     // Print the best result so far even if the search ended with an error.
     if searched.is_ok() || shrinker.search.is_reproduced() {
-        run::print_text(false, &shrinker.conclusion(searched.is_ok()))?;
+        run::print_text(arguments.json, &shrinker.conclusion(searched.is_ok()))?;
     }
     searched?;
     let exit_code = match (
@@ -149,7 +154,11 @@ pub(super) async fn shrink(arguments: ShrinkArgs) -> CommandResult<ExitCode> {
         (_, false) => UNKNOWN,
         (_, true) => 0,
     };
-    Ok(ExitCode::from(exit_code))
+    Ok(CommandOutcome::new(exit_code)
+        .with_path("original", &past.folder)
+        .with_folder(&shrinker.smallest)
+        .with("exact", shrinker.is_exact)
+        .with("recurred", shrinker.search.is_reproduced()))
 }
 
 impl Shrinker<'_> {
@@ -219,7 +228,10 @@ impl Shrinker<'_> {
                 }
                 (Some(_), false) if !self.search.is_reproduced() && self.misses < RETRIES => {
                     self.misses += 1;
-                    run::print_text(false, "    trying the recorded faults with another seed\n")?;
+                    run::print_text(
+                        self.arguments.json,
+                        "    trying the recorded faults with another seed\n",
+                    )?;
                 }
                 (None, true) => {
                     last_failure = Some((case, report.folder));
@@ -228,7 +240,7 @@ impl Shrinker<'_> {
                 (_, false) => self.search.record_result(false),
             }
             if *self.search.best().0 != before {
-                run::print_text(false, "    accepted as the smallest so far\n")?;
+                run::print_text(self.arguments.json, "    accepted as the smallest so far\n")?;
             }
             if let Some((_, folder)) = last_failure
                 .as_ref()
@@ -252,9 +264,12 @@ impl Shrinker<'_> {
         if self.is_exact.is_some() || self.ending == StopReason::Interrupted {
             return Ok(());
         }
-        run::print_text(false, "replaying the smallest from the start\n")?;
+        run::print_text(
+            self.arguments.json,
+            "replaying the smallest from the start\n",
+        )?;
         let report = branches
-            .confirm(self.options(replay::print_warnings(false)))
+            .confirm(self.options(replay::print_warnings(self.arguments.json)))
             .await?;
         self.mark(&report)?;
         self.is_exact = OriginalRun::read(&report.folder)?.and_then(|run| run.is_exact());
@@ -281,7 +296,10 @@ impl Shrinker<'_> {
     fn drop_candidate(&self) -> CommandResult<()> {
         let is_smaller = self.search.next() != Some(self.search.best().0);
         if is_smaller && self.search.tally().failed > 0 {
-            run::print_text(false, "    not accepted: not enough time to confirm it\n")?;
+            run::print_text(
+                self.arguments.json,
+                "    not accepted: not enough time to confirm it\n",
+            )?;
         }
         Ok(())
     }
@@ -304,7 +322,7 @@ impl Shrinker<'_> {
             // The test, the host or this program may have changed since.
             Some(branches) if self.misses == 0 => {
                 branches
-                    .replay(self.options(replay::print_warnings(false)))
+                    .replay(self.options(replay::print_warnings(self.arguments.json)))
                     .await?
             }
             Some(branches) => {
@@ -345,7 +363,10 @@ impl Shrinker<'_> {
             "measuring "
         };
         let (case, number) = (describe(case), self.search.tally().runs + 1);
-        run::print_text(false, &format!("{purpose}{case}, run {number}: {result}\n"))?;
+        run::print_text(
+            self.arguments.json,
+            &format!("{purpose}{case}, run {number}: {result}\n"),
+        )?;
         Ok((report, failed))
     }
 

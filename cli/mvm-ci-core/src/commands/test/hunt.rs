@@ -31,7 +31,7 @@ use super::{
     super::{run, workload::Test},
     branching::Branches,
     suite::Suite,
-    summary::Summary,
+    summary::{HUNT_ENDED, Summary},
 };
 use crate::command_error::CommandResult;
 
@@ -159,6 +159,7 @@ impl<'a> Episodes<'a> {
                     running.push(self.episode(attempt.number));
                     self.discard(&attempt, &mut result)
                 } else {
+                    run::link(&attempt.report);
                     result.add_episode(attempt.number, attempt.took, &attempt.report);
                     self.print(&attempt, attempt.report.verdict().word())
                 }
@@ -261,6 +262,7 @@ impl<'a> Episodes<'a> {
             summary.add_to(junit);
         }
         Ok(Report {
+            attachments: serde_json::Map::from_iter([(HUNT_ENDED.to_owned(), summary.event())]),
             conclusion: summary.conclusion,
             folder: worst.directory.clone(),
             ..Report::default()

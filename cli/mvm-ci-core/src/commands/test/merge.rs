@@ -20,8 +20,9 @@ use mvm_verdict::{Conclusion, Verdict};
 use serde_json::{Value, json};
 
 use super::{
+    super::result::with_conclusion,
     junit_file::JunitFile,
-    summary::{Summary, conclusion_lines, lossy, with_conclusion},
+    summary::{Summary, conclusion_lines, lossy},
 };
 use crate::{
     cli::MergeArgs,
@@ -88,6 +89,9 @@ pub(in crate::commands) fn merge(arguments: &MergeArgs) -> CommandResult<ExitCod
             print(line + "\n")?;
         }
         summary.print(arguments.json, shards.first().map(|first| Seed(first.seed)))?;
+        if arguments.json {
+            run::print_text(false, &format!("{}\n", summary.event()))?;
+        }
     }
     if summaries.len() > 1 {
         for one in summaries.iter().filter(|one| !one.conclusion.is_empty()) {

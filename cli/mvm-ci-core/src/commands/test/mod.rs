@@ -31,7 +31,9 @@ use self::{
     suite::{RunResult, Suite},
 };
 use super::{
-    output, print_error, run,
+    output, print_error,
+    result::CommandOutcome,
+    run,
     workload::{self, NoWorkload, Test},
 };
 use crate::{
@@ -80,17 +82,18 @@ struct NoEngine;
 
 exit_code!(USAGE for NoEngine);
 
-pub(super) async fn test(arguments: &TestArgs) -> CommandResult<ExitCode> {
-    if arguments.list {
-        let is_all = arguments.scenarios.is_empty()
-            && arguments.filter.is_none()
-            && !arguments.workload.is_used();
-        return if is_all {
-            list::scenarios(arguments.json)
-        } else {
-            list::tests(&select_tests(arguments, None)?, arguments.json)
-        };
+pub(super) fn list(arguments: &TestArgs) -> CommandResult<ExitCode> {
+    let is_all = arguments.scenarios.is_empty()
+        && arguments.filter.is_none()
+        && !arguments.workload.is_used();
+    if is_all {
+        list::scenarios(arguments.json)
+    } else {
+        list::tests(&select_tests(arguments, None)?, arguments.json)
     }
+}
+
+pub(super) async fn test(arguments: &TestArgs) -> CommandResult<CommandOutcome> {
     if arguments.scenarios.is_empty() {
         unnamed::announce();
     }
@@ -108,21 +111,23 @@ pub(super) async fn test(arguments: &TestArgs) -> CommandResult<ExitCode> {
         }
         file.write(&junit)?;
     }
-    let (done, planned) = ran?;
+    let (mut done, planned) = ran?;
     if planned > 1 {
         summarize(arguments, &done, planned)?;
     } else if let [RunResult { report, .. }] = &done[..]
         && let Err(error) = report
     {
-        return Ok(print_error(error));
-    }
-    if done.len() < planned {
-        // Only a signal keeps runs from being started.
-        return Ok(ExitCode::from(Verdict::Interrupted.exit_code()));
+        print_error(error);
     }
     let verdict = mvm_verdict::worst(done.iter().map(RunResult::verdict));
     let worst = done.iter().rfind(|done| done.verdict() == verdict);
-    Ok(ExitCode::from(worst.map_or(0, RunResult::exit_code)))
+    let mut outcome = worst.map_or(CommandOutcome::new(0), RunResult::outcome);
+    if done.len() < planned {
+        // Only a signal keeps runs from being started.
+        outcome.exit_code = Verdict::Interrupted.exit_code();
+    }
+    outcome.last_line = done.last_mut().and_then(RunResult::take_last_event);
+    Ok(outcome.with("runs", Vec::from_iter(done.iter().map(RunResult::outcome))))
 }
 
 /// Returns the runs that are over, and how many were planned.
@@ -331,6 +336,9 @@ fn summarize(arguments: &TestArgs, done: &[RunResult], planned: usize) -> Comman
             && !report.conclusion.is_empty()
         {
             lines += &summary::conclusion_lines(&report.conclusion);
+            for line in run::advice(&report.folder).lines() {
+                lines += &format!("    {line}\n");
+            }
         }
     }
     let passed = done

@@ -25,10 +25,11 @@ use mvm_topology::{Container, Topology};
 use mvm_verdict::{Code, Evidence, Verdict};
 
 use super::{
-    super::{deterministic, run, workload::Test},
+    super::{deterministic, result::CommandOutcome, run, workload::Test},
     RunnableTest, SelectedTest, StartError,
     hunt::Episodes,
     shard::Shard,
+    summary::HUNT_ENDED,
 };
 use crate::{cli::TestArgs, command_error::CommandResult};
 
@@ -62,11 +63,17 @@ impl RunResult {
         }
     }
 
-    pub(super) fn exit_code(&self) -> u8 {
-        match &self.report {
-            Ok(report) => report.verdict().exit_code(),
-            Err(error) => error.exit_code(),
-        }
+    pub(super) fn outcome(&self) -> CommandOutcome {
+        let outcome = match &self.report {
+            Ok(report) => CommandOutcome::of_run(report),
+            Err(error) => CommandOutcome::of_error(error).with("verdict", self.verdict()),
+        };
+        outcome.with("test", &self.name)
+    }
+
+    /// Takes the event `hunt_ended`. It is held back, since the last one has the command's result.
+    pub(super) fn take_last_event(&mut self) -> Option<serde_json::Value> {
+        self.report.as_mut().ok()?.attachments.remove(HUNT_ENDED)
     }
 }
 
@@ -106,6 +113,12 @@ impl Suite<'_> {
                 .any(|done| done.verdict() == Verdict::Interrupted);
             while running.len() < jobs && !stopped {
                 let Some(at) = waiting.pop_front() else { break };
+                if let Some(event) = done.last_mut().and_then(RunResult::take_last_event)
+                    && self.arguments.json
+                {
+                    // As with other events, a write error does not end the tests.
+                    let _ = run::print_text(false, &format!("{event}\n"));
+                }
                 running.push(self.run_one(&chosen, at, jobs));
             }
             let Some(ended) = running.next().await else {

@@ -13,8 +13,10 @@ use mvm_text::{counted, duration::show, listed, quoted};
 use mvm_verdict::{Conclusion, Verdict};
 use serde_json::{Value, json};
 
-use super::super::run;
+use super::super::{result::with_conclusion, run};
 use crate::command_error::CommandResult;
+
+pub(super) const HUNT_ENDED: &str = "hunt_ended";
 
 /// A result with its conclusion.
 pub(super) struct Summary<'a> {
@@ -37,17 +39,13 @@ impl<'a> Summary<'a> {
         }
     }
 
-    /// Prints the summary, and with `json` also the event `hunt_ended`.
+    /// Prints the summary as text.
     pub(super) fn print(&self, json: bool, seed: Option<Seed>) -> CommandResult<()> {
         let (totals, conclusion) = (self.totals(seed), &self.conclusion);
         run::print_text(
             json,
             &format!("{totals}{conclusion}\n{}", self.episode_lines()),
-        )?;
-        if json {
-            run::print_text(false, &format!("{}\n", self.event()))?;
-        }
-        Ok(())
+        )
     }
 
     /// Adds the suite `NAME hunt`, with the verdict and the properties.
@@ -76,7 +74,7 @@ impl<'a> Summary<'a> {
         })
     }
 
-    fn event(&self) -> Value {
+    pub(super) fn event(&self) -> Value {
         let known = self.result.known_failures().into_iter();
         let known = BTreeMap::from_iter(known.map(|(name, episodes)| {
             let first_run = lossy(&episodes[0].directory);
@@ -88,7 +86,7 @@ impl<'a> Summary<'a> {
         let mut event = json!({
             "test": self.name,
             "at_ms": self.result.duration_ms,
-            "event": "hunt_ended",
+            "event": HUNT_ENDED,
             "properties": self.result.properties,
             "known_failures": known,
             "folder": self.shown_episode().map(|episode| lossy(&episode.directory)),
@@ -135,6 +133,7 @@ impl<'a> Summary<'a> {
         let mut text = String::new();
         if let Some(episode) = self.shown_episode() {
             let directory = shell_line(&[lossy(&episode.directory)]);
+            text += &run::advice(&episode.directory);
             text += &if episode.directory.is_dir() {
                 format!("run folder: {directory}\n")
             } else {
@@ -152,15 +151,6 @@ impl<'a> Summary<'a> {
 
 pub(super) fn lossy(path: &Path) -> String {
     path.to_string_lossy().into_owned()
-}
-
-/// Adds the keys of a conclusion to a JSON object.
-pub(super) fn with_conclusion(mut object: Value, conclusion: &Conclusion) -> Value {
-    object["verdict"] = json!(conclusion.verdict());
-    object["message"] = json!(conclusion.message());
-    object["remarks"] = json!(conclusion.remarks());
-    object["evidence"] = json!(conclusion);
-    object
 }
 
 /// Returns a conclusion as indented lines, for a list of several tests.

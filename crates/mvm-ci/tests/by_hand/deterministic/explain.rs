@@ -45,7 +45,10 @@ fn the_interval_holds_the_decisive_command() {
     };
     let before = runs();
     let explained = test.expect("explain --json", 0, "The failure became certain");
-    assert!(explained.said.starts_with(&ran.read("explain.json")));
+    let mut line: serde_json::Value = explained.said.lines().next().unwrap().parse().unwrap();
+    let result = line.as_object_mut().unwrap().remove("result").unwrap();
+    assert_eq!(result["exit_code"], 0);
+    assert_eq!(line, explanation(&ran));
     let finding = &explanation(&ran)["findings"][0];
     let [from_ms, to_ms] = ["from_ms", "to_ms"].map(|key| finding[key].as_f64().unwrap());
     let events = ran.lines("events.jsonl");

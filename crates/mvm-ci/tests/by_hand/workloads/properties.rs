@@ -86,6 +86,7 @@ fn a_hunt_lists_known_failures_and_needs_all_properties() {
     let last = said.lines().rfind(|line| line.starts_with('{')).unwrap();
     let last: Value = serde_json::from_str(last).unwrap();
     assert_eq!(last["verdict"], "unknown");
+    assert_eq!(last["result"]["exit_code"], 3);
     let run = last["known_failures"]["a"]["first_run"].as_str().unwrap();
     test.expect(&format!("replay {run}"), 0, "\"a\" was violated again");
     test.expect(
