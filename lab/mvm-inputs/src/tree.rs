@@ -15,6 +15,12 @@ pub type FileTree = BTreeMap<PathBuf, Entry>;
 pub enum Entry {
     /// A directory.
     Directory,
+    /// A directory that was listed, with the type bits of each name's mode.
+    Listing(BTreeMap<String, u32>),
+    /// Nothing.
+    Absent,
+    /// A special file or one without read permission, with the type bits of its mode.
+    Unreadable(u32),
     /// A symbolic link, with its target.
     Link(PathBuf),
     /// A regular file.
@@ -28,4 +34,14 @@ pub enum Entry {
         /// Its content, if that was kept.
         blob: Option<Blob>,
     },
+}
+
+impl Entry {
+    /// Returns the content of a file, if that was kept.
+    pub const fn blob(&self) -> Option<&Blob> {
+        match self {
+            Entry::File { blob, .. } => blob.as_ref(),
+            _ => None,
+        }
+    }
 }

@@ -10,6 +10,7 @@
 //! messages of SDKs.
 
 mod fuse;
+mod host;
 mod nodes;
 mod server;
 #[cfg(test)]
@@ -31,7 +32,8 @@ use rustix::io::Errno;
 
 use self::{fuse::MalformedRequest, server::FuseServer};
 pub use self::{
-    view::{HostInputs, View},
+    host::{HostFiles, HostView, OWN_PROGRAM, ViewSources},
+    view::View,
     volumes::{MachineId, Observation, SharedVolumes, VolumeSession},
 };
 
@@ -110,7 +112,9 @@ async fn serve_requests(
             .await
             .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         server = same;
-        server.view().note_inputs();
+        if let View::Host(host) = server.view() {
+            host.notify();
+        }
         match answer {
             Ok(Some(answer)) => share.answer(&answer).await?,
             Ok(None) => {}

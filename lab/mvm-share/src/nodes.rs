@@ -6,7 +6,9 @@
 use std::{
     collections::HashMap,
     ffi::{OsStr, OsString},
-    path::PathBuf,
+    hash::{DefaultHasher, Hasher},
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
 };
 
 use rustix::{
@@ -63,6 +65,14 @@ pub(crate) struct NodeTable {
 pub(crate) fn first_number(session: u64) -> u64 {
     // Leaves room for 2^32 ids.
     (session >> 1 | 1 << 32) & !0xffff_ffff
+}
+
+/// Returns an inode number that depends only on the path.
+pub(crate) fn inode(path: &Path) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(path.as_os_str().as_bytes());
+    // Never 0, and positive even as a signed number.
+    hasher.finish() >> 2 | 2
 }
 
 impl NodeTable {

@@ -18,27 +18,24 @@ use std::{
 };
 
 use rustix::{
-    buffer::spare_capacity,
     fs::{
         AtFlags, CWD, Dir, FileType, Mode, OFlags, RawDir, RenameFlags, ResolveFlags, SeekFrom,
         Stat, chmod, fstat, fstatvfs, ftruncate, linkat, mkdirat, open, openat2, readlinkat,
         renameat_with, seek, statat, symlinkat, unlinkat, utimensat,
     },
-    io::{Errno, ReadWriteFlags, pread, pwritev2},
+    io::{Errno, ReadWriteFlags, pwritev2},
 };
 
 use crate::{
     fuse::{
         self, AttributeChange, EntryName, FuseOperation, FuseReply, FuseRequest, MalformedRequest,
     },
-    nodes::{FileIdentity, NodeTable, first_number},
-    view::{self, View},
+    nodes::{FileIdentity, NodeTable, first_number, inode},
+    view::View,
 };
 
 /// The limit on open files and folders per machine. Each costs the host a descriptor.
 const HANDLES_MAX: usize = 128;
-/// The limit for the clients' machine, whose programs keep their libraries open.
-const HOST_HANDLES_MAX: usize = 8192;
 /// The buffer size for reading a directory.
 const LISTING_BYTES: usize = 16 * 1024;
 /// Excludes set-user-ID and set-group-ID, because the files belong to the host's user.
@@ -109,16 +106,11 @@ impl FuseServer {
     }
 
     fn execute(&mut self, node: u64, operation: FuseOperation<'_>) -> Result<FuseReply, Errno> {
-        let is_cached = self.view.is_host();
-        if is_cached && operation.is_write() {
-            return Err(Errno::ROFS);
+        if let View::Host(host) = &mut self.view {
+            return host.execute(node, &operation);
         }
         match operation {
-            FuseOperation::Lookup(name) => match self.entry(node, name) {
-                Err(Errno::NOENT) if is_cached => Ok(FuseReply::no_entry().cached_entry()),
-                Ok(entry) if is_cached => Ok(entry.cached_entry()),
-                entry => entry,
-            },
+            FuseOperation::Lookup(name) => self.entry(node, name),
             FuseOperation::Forget(forgotten) => {
                 for (node, times) in forgotten {
                     self.nodes.forget(node, times);
@@ -130,12 +122,7 @@ impl FuseServer {
                     Some(handle) => fstat(self.handle(handle)?)?,
                     None => self.pin(node)?.stat,
                 };
-                let attributes = self.attributes(node, stat);
-                Ok(if is_cached {
-                    attributes.cached_attributes()
-                } else {
-                    attributes
-                })
+                Ok(self.attributes(node, stat))
             }
             FuseOperation::Change(change) => self.change(node, &change),
             FuseOperation::ReadLink => self.read_link(node),
@@ -168,27 +155,14 @@ impl FuseServer {
             }
             FuseOperation::Open { flags } => {
                 let file = self.open_file(node, open_flags(flags))?;
-                self.view.opened(&self.nodes.path(node).unwrap_or_default());
-                let handle = self.add_handle(node, file)?;
-                Ok(if is_cached {
-                    FuseReply::opened_cached(handle)
-                } else {
-                    FuseReply::opened(handle)
-                })
+                Ok(FuseReply::opened(self.add_handle(node, file)?))
             }
             FuseOperation::Create { name, flags, mode } => self.create(node, name, flags, mode),
             FuseOperation::Read {
                 handle,
                 offset,
                 bytes,
-            } => {
-                let mut content = Vec::with_capacity(bytes);
-                if bytes > 0 {
-                    pread(self.handle(handle)?, spare_capacity(&mut content), offset)?;
-                }
-                content.truncate(bytes);
-                Ok(FuseReply::content(&content))
-            }
+            } => FuseReply::read(self.handle(handle)?, offset, bytes),
             FuseOperation::Write {
                 handle,
                 offset,
@@ -396,13 +370,11 @@ impl FuseServer {
             });
             handle.entries = entries.collect::<Result<_, _>>()?;
             handle.entries.sort_by(|one, other| one.0.cmp(&other.0));
-            self.view
-                .listed(&path, handle.entries.iter().map(|(name, _)| &name[..]));
         }
         let mut answer = FuseReply::empty();
         let skipped = usize::try_from(offset).unwrap_or(usize::MAX);
         for ((name, file_type), next) in handle.entries.iter().zip(1..).skip(skipped) {
-            let inode = view::inode(&path.join(OsStr::from_bytes(name)));
+            let inode = inode(&path.join(OsStr::from_bytes(name)));
             if !answer.add_entry(inode, next, *file_type, name, bytes_max) {
                 break;
             }
@@ -457,16 +429,8 @@ impl FuseServer {
     }
 
     fn open_beneath(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
-        let mut resolve = beneath();
-        // The host's root consists of several file systems.
-        resolve.set(ResolveFlags::NO_XDEV, !self.view.is_host());
-        openat2(
-            &self.folder,
-            path,
-            flags | OFlags::CLOEXEC,
-            Mode::empty(),
-            resolve,
-        )
+        let flags = flags | OFlags::CLOEXEC;
+        openat2(&self.folder, path, flags, Mode::empty(), beneath())
     }
 
     fn handle(&self, handle: u64) -> Result<&OwnedFd, Errno> {
@@ -475,12 +439,7 @@ impl FuseServer {
     }
 
     fn add_handle(&mut self, node: u64, file: OwnedFd) -> Result<u64, Errno> {
-        let handles_max = if self.view.is_host() {
-            HOST_HANDLES_MAX
-        } else {
-            HANDLES_MAX
-        };
-        if self.handles.len() >= handles_max {
+        if self.handles.len() >= HANDLES_MAX {
             return Err(Errno::NFILE);
         }
         self.last_handle += 1;

@@ -4,8 +4,12 @@ use std::{
     ffi::CString,
     fs,
     os::unix::fs::{MetadataExt, PermissionsExt, symlink},
+    path::{Path, PathBuf},
+    sync::mpsc,
 };
 
+use mvm_inputs::FileTree;
+use mvm_machine_core::cache::Cache;
 use rustix::{
     fs::{FileType, OFlags},
     io::Errno,
@@ -13,6 +17,7 @@ use rustix::{
 use tempfile::TempDir;
 
 use crate::{
+    HostFiles, HostView, View, ViewSources,
     fuse::{self, FuseReply, MalformedRequest},
     nodes::ROOT,
     server::FuseServer,
@@ -59,7 +64,7 @@ impl Kernel {
         self.server = FuseServer::open(&self.host(""), session).unwrap();
     }
 
-    fn host(&self, path: &str) -> std::path::PathBuf {
+    fn host(&self, path: &str) -> PathBuf {
         self.outside.path().join("shared").join(path)
     }
 
@@ -448,4 +453,80 @@ fn no_body_is_the_end_of_the_server() {
         b"secret"
     );
     fs::set_permissions(kernel.host(""), fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// The outcome of a client's look at `/ci`.
+#[derive(Debug, Default, PartialEq)]
+struct Visit {
+    replies: Vec<Result<Vec<u8>, Errno>>,
+    seen: FileTree,
+    missed: Vec<PathBuf>,
+}
+
+/// Lists `/ci`, which is `checkout` on the host, and reads each of `names` in it.
+fn visit(cache: &Path, checkout: Option<&Path>, recorded: &FileTree, names: &[&str]) -> Visit {
+    let sources = ViewSources {
+        own_program: None,
+        recorded: recorded.clone(),
+        host: checkout.map(|checkout| HostFiles {
+            moves: [("/ci".into(), checkout.into())].into(),
+            ..HostFiles::default()
+        }),
+    };
+    let (sender, observed) = mpsc::channel();
+    let observer = move |path, entry| sender.send((path, entry)).unwrap();
+    let view = HostView::new(sources, Cache::at(cache).unwrap(), observer);
+    let (mut kernel, mut visit) = (Kernel::new(), Visit::default());
+    *kernel.server.view() = View::Host(Box::new(view));
+    let folder = kernel.lookup(ROOT, "ci").unwrap();
+    let whole = [longs(&[0, 0]), words(&[4096])].concat();
+    visit.replies.push(kernel.ask(READDIR, folder, &whole));
+    for name in names {
+        let node = kernel.lookup(folder, name).unwrap_or(0);
+        visit.replies.extend([
+            kernel.ask(GETATTR, node, &[0; 16]),
+            kernel.ask(READLINK, node, &[]),
+            kernel.open(node).and_then(|handle| kernel.read(handle, 0)),
+        ]);
+    }
+    if let View::Host(view) = kernel.server.view() {
+        view.notify();
+    }
+    for (path, entry) in observed.try_iter() {
+        match entry {
+            Some(entry) => _ = visit.seen.insert(path, entry),
+            None => visit.missed.push(path),
+        }
+    }
+    visit
+}
+
+#[test]
+fn clients_get_the_same_replies_from_another_checkout_and_from_a_record() {
+    let root = tempfile::tempdir().unwrap();
+    let [cache, old, new] = ["cache", "old", "new"].map(|name| root.path().join(name));
+    for (checkout, mode) in [(&old, 0o664), (&new, 0o600)] {
+        fs::create_dir(checkout).unwrap();
+        fs::write(checkout.join("a.py"), "first").unwrap();
+        fs::set_permissions(checkout.join("a.py"), fs::Permissions::from_mode(mode)).unwrap();
+        fs::write(checkout.join("late"), "late").unwrap();
+        symlink(old.join("late"), checkout.join("link")).unwrap();
+    }
+    for product in ["__pycache__", "mvm-ci-runs", "a.mvmpack"] {
+        fs::create_dir(new.join(product)).unwrap();
+    }
+    let (names, none) = (["link", "__pycache__", "absent", "a.py"], FileTree::new());
+    let first = visit(&cache, Some(&old), &none, &names);
+    assert_eq!(first.replies[3], Err(Errno::ACCESS), "a link is not opened");
+    assert_eq!(first.replies.last(), Some(&Ok(b"first".to_vec())));
+    assert_eq!(visit(&cache, Some(&new), &none, &names), first);
+
+    fs::write(old.join("a.py"), "rebuilt").unwrap();
+    assert_eq!(visit(&cache, None, &first.seen, &names), first);
+    assert_eq!(visit(&cache, Some(&old), &first.seen, &names), first);
+
+    let trusted = visit(&cache, Some(&old), &first.seen, &["late"]);
+    assert_eq!(trusted.replies.last(), Some(&Ok(b"late".to_vec())));
+    let untrusted = visit(&cache, None, &first.seen, &["unlisted", "late"]);
+    assert_eq!(untrusted.missed, [Path::new("/ci/late")]);
 }

@@ -1,8 +1,10 @@
 //! Encodes FUSE replies.
 
 use rustix::{
+    buffer::spare_capacity,
+    fd::AsFd,
     fs::{FileType, Stat, StatVfs},
-    io::Errno,
+    io::{Errno, pread},
 };
 
 use super::{LockRequest, NAME_BYTES_MAX};
@@ -125,6 +127,16 @@ impl FuseReply {
         let mut answer = Self::empty();
         answer.0.extend(bytes);
         answer
+    }
+
+    /// Up to `bytes` of a file.
+    pub(crate) fn read(file: impl AsFd, offset: u64, bytes: usize) -> Result<Self, Errno> {
+        let mut content = Vec::with_capacity(bytes);
+        if bytes > 0 {
+            pread(file, spare_capacity(&mut content), offset)?;
+        }
+        content.truncate(bytes);
+        Ok(Self::content(&content))
     }
 
     pub(crate) fn lock(lock: &LockRequest) -> Self {
