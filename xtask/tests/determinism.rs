@@ -15,7 +15,11 @@ const SIMULATED: [&str; 5] = [
 ];
 
 /// Files and folders of those that are exempt, with the reason.
-const ON_HOST: [(&str, &str); 13] = [
+const ON_HOST: [(&str, &str); 14] = [
+    (
+        "lab/mvm-lab-core/src/postmortem/mod.rs",
+        "it follows the deterministic part",
+    ),
     (
         "lab/mvm-lab-core/src/checkpoint",
         "a deterministic run has no checkpoints",

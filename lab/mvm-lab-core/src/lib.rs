@@ -8,9 +8,10 @@
 //!
 //! The main modules form layers, each of which uses only earlier ones: `event`, `network`,
 //! `container`, `environment`, `machine`, `observe`, `lab`, `checkpoint`, `replay`, `scenario`,
-//! `runner`, `simulation`.
+//! `postmortem`, `runner`, `simulation`.
 
 pub mod checkpoint;
+pub mod client_setup;
 pub mod connectivity;
 pub mod container;
 pub mod container_test;
@@ -32,6 +33,7 @@ pub mod host_build;
 pub mod interrupts;
 pub mod observe;
 pub mod operation;
+pub mod postmortem;
 pub mod properties;
 pub mod report;
 pub mod run_folder;

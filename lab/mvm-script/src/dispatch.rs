@@ -7,7 +7,7 @@ use std::{
 };
 
 use mvm_fault_core::Fault;
-use mvm_lab_core::run_folder::shell_line;
+use mvm_lab_core::{postmortem, run_folder::shell_line};
 use mvm_text::duration::show;
 use mvm_verdict::{Code, Evidence};
 use serde_json::{Value, json};
@@ -53,6 +53,21 @@ impl ScriptSession<'_> {
                 )),
             },
         }
+    }
+
+    async fn core(&self, machine: &Arc<ScriptMachine>, process: &str) -> RequestResult {
+        let inner = self.ensure_up(machine).await?;
+        // The debugger removes the run directory at its next move.
+        let lasting =
+            (!self.starts_on_demand).then(|| tempfile::TempDir::with_prefix("mvm-ci-core-"));
+        let lasting = lasting
+            .transpose()
+            .map_err(|error| Evidence::trouble(&error))?;
+        let own = self.run.folder.path().join(postmortem::CORES);
+        let parent = lasting.as_ref().map_or(&*own, |it| it.path());
+        let core = postmortem::take_core(self.run, inner, process, parent).await?;
+        let _ = lasting.map(tempfile::TempDir::keep);
+        Ok(json!([core.path, core.to_string()]))
     }
 
     async fn machine_verb(&self, machine: &Arc<ScriptMachine>, verb: MachineVerb) -> RequestResult {
@@ -166,6 +181,7 @@ impl ScriptSession<'_> {
             MachineVerb::CopyFromMachine { source, target } => {
                 self.copy_from_machine(machine, &source, &target).await
             }
+            MachineVerb::Core { process } => self.core(machine, &process).await,
             MachineVerb::ForwardPort {
                 host_port,
                 guest_port,

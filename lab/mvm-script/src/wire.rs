@@ -168,6 +168,9 @@ pub(crate) enum MachineVerb {
         source: String,
         target: String,
     },
+    Core {
+        process: String,
+    },
     AttachCommand {
         kind: String,
     },

@@ -35,10 +35,10 @@ fn a_quiet_period_restarts_a_machine_and_pauses_the_faults() {
         .has("no faults for client");
 }
 
-/// The lab sets `core_pattern` between the checkpoint and the first command.
+/// The lab turns on reports in `core_pattern` between the checkpoint and the first command.
 #[test]
 fn a_server_that_ends_just_after_the_set_up_prevents_a_pass() {
-    let server = "httpd; until read -r p </proc/sys/kernel/core_pattern; [ ${#p} -gt 15 ]; \
+    let server = "httpd; until read -r p </proc/sys/kernel/core_pattern; [ -z ${p##*true,true*} ] 2>&-; \
                   do :; done; exit 3";
     project(server, "serial_driver_idle", "sleep 1")
         .run("! mvm-ci test .", 0)

@@ -1,4 +1,4 @@
-//! Has the guest's kernel report each process that ends by a crash signal.
+//! Has the guest's kernel report each process that ends by a crash signal, and save its core.
 //!
 //! Exit statuses miss many: a worker, a server under a supervisor of its own, and a unit whose
 //! failures systemd ignores. The kernel starts the handler of core dumps for all (core(5)).
@@ -6,20 +6,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use async_recursion::async_recursion as boxed;
-use mvm_agent::container::{BASH, TOOLS};
+use mvm_agent::fault::{CRASH_REPORT, Signal};
 
 use super::{Machine, MachineError, Server};
 use crate::run_folder::shell_line;
 
-/// `/dev` is in memory in each kind of machine, so faults of disks do not affect it.
-const HANDLER_FILE: &str = "/dev/.mvm-crash";
-/// Its arguments are the log level, the process, the signal, and the limit of a core file.
-const HANDLER: &str = r#"cd /proc/$2 && read -r name <comm || exit
-group=/
-while read -r line; do group=$line; done <cgroup
-echo "<$1>mvm-ci: fatal signal $3 in $group: $name" >/dev/kmsg
-[ $4 = 0 ] || if [ ${#4} -gt 18 ]; then cat; else head -c $4; fi >cwd/core"#;
-const REPORT_PREFIX: &str = "mvm-ci: fatal signal ";
+/// The order that marks `kernel.core_pattern` as ours.
+const HANDLER: &str = "Crashed";
 const LIST_PROGRAMS: &str = "cat /proc/[0-9]*/comm /proc/sys/kernel/core_pattern || true";
 
 /// A console line about a process that has ended by a signal that dumps core.
@@ -36,7 +29,7 @@ pub struct CrashReport<'a> {
 impl<'a> CrashReport<'a> {
     /// Parses a console line without its time stamp.
     pub fn parse(message: &'a str) -> Option<CrashReport<'a>> {
-        let (signal, rest) = message.strip_prefix(REPORT_PREFIX)?.split_once(" in ")?;
+        let (signal, rest) = message.strip_prefix(CRASH_REPORT)?.split_once(" in ")?;
         let (group, program) = rest.split_once(": ")?;
         Some(CrashReport {
             signal: signal.parse().ok()?,
@@ -55,11 +48,14 @@ impl Machine {
         self.awake_agent().ok()?;
         // The programs of a health check are not under test.
         let _suspension = self.suspend_health_checks().await;
-        let command = format!("{}; {LIST_PROGRAMS}", self.handler_installation());
+        let command = format!(
+            "{}; {LIST_PROGRAMS}",
+            self.handler_installation(self.has_systemd())
+        );
         let listed = self.output_of(&command).await.ok()?.stdout;
         let listed = String::from_utf8_lossy(&listed);
         let mut lines = listed.lines();
-        let is_on = lines.next_back()?.contains(HANDLER_FILE);
+        let is_on = lines.next_back()?.contains(HANDLER);
         is_on.then(|| lines.map(str::to_owned).collect())
     }
 
@@ -73,11 +69,7 @@ impl Machine {
         if !self.has_systemd() || !self.state.lock().reports_crashes {
             return;
         }
-        let raise = format!(
-            "cd /proc/sys/kernel && read -r old <core_pattern && case $old in *{HANDLER_FILE}*)
-                 echo '|/bin/sh {HANDLER_FILE} 2 %P %s %c' >core_pattern
-             esac"
-        );
+        let raise = self.handler_installation(false);
         let mut declared = self.declared_units();
         let mut found = Vec::from_iter(servers.iter().filter_map(|it| it.service.clone()));
         found.retain(|name| !self.has_service(name));
@@ -93,25 +85,57 @@ impl Machine {
         self.sync_journal(grace).await;
     }
 
-    /// Turns the reports on again after a restart.
+    /// Installs the handler at a start.
     pub(super) async fn resume_crash_reports(&self) -> Result<(), MachineError> {
-        if !self.state.lock().reports_crashes {
-            return Ok(());
+        let command = self.handler_installation(self.has_systemd());
+        if self.state.lock().reports_crashes {
+            self.run(&command).await?;
+        } else if self.saves_cores() {
+            // No verdict depends on cores.
+            let _ = self.run(&command).await;
         }
-        self.run(&self.handler_installation()).await
+        Ok(())
+    }
+
+    /// The memory of a job has its secrets.
+    pub(crate) fn saves_cores(&self) -> bool {
+        !self.member().config.is_sandbox() && self.state.lock().saves_cores
+    }
+
+    pub(crate) fn set_saves_cores(&self, is_on: bool) {
+        self.state.lock().saves_cores = is_on;
+    }
+
+    /// Returns the id of the one process that a number or a selector names.
+    pub(crate) async fn find_process(
+        &self,
+        what: &'static str,
+        name: &str,
+    ) -> Result<i32, MachineError> {
+        if let Ok(pid) = name.parse() {
+            return Ok(pid);
+        }
+        match &self.signal(what, name, Signal::None).await?.processes[..] {
+            [one] => Ok(one.pid),
+            all => {
+                let ids = mvm_text::listed(all.iter().map(|it| it.pid));
+                Err(self.impossible(what, format!("several processes match; give one of {ids}")))
+            }
+        }
     }
 
     /// Returns a command that succeeds also with a kernel that has no core dumps.
-    fn handler_installation(&self) -> String {
-        let shell = self.container().map_or("/bin/sh", |_| BASH);
+    fn handler_installation(&self, uses_journal: bool) -> String {
         // A notice reaches only the journal, where it keeps its order with systemd's messages.
-        let level = if self.has_systemd() { 5 } else { 2 };
+        let level = if uses_journal { 5 } else { 2 };
+        let (agent, saves) = (self.agent_path(), self.saves_cores());
+        let reports = self.state.lock().reports_crashes;
+        let order = format!(r#"{{"{HANDLER}":[{level},{reports},{saves},%P,%s,%c]}}"#);
         // Without `suid_dumpable`, a daemon that has changed its user dumps no core.
         format!(
-            "cd /proc/sys && read -r old <kernel/core_pattern && case $old in core | '|/bin/false')
-                 echo 'PATH=/bin:{TOOLS}; {HANDLER}' >{HANDLER_FILE} &&
-                 echo '|{shell} {HANDLER_FILE} {level} %P %s %c' >kernel/core_pattern &&
-                 echo 2 >fs/suid_dumpable
+            "cd /proc/sys && read -r old <kernel/core_pattern &&
+             case $old in core | '|/bin/false' | *{HANDLER}*)
+                 echo '|{agent} fault {order}' >kernel/core_pattern && echo 2 >fs/suid_dumpable
              esac || true"
         )
     }

@@ -46,6 +46,8 @@ pub(super) struct PendingExit {
     pub(super) machine: String,
     pub(super) service: String,
     pub(super) at: Duration,
+    /// When the process could end: a dump delays that beyond the kernel's report.
+    pub(super) released: Duration,
     pub(super) status: ExitStatus,
     pub(super) origin: ExitOrigin,
     /// When the previous life of the service or machine ended.
@@ -78,6 +80,7 @@ pub(super) enum ExitOrigin {
 impl PendingExit {
     pub(super) fn of(
         at: Duration,
+        released: Duration,
         machine: &str,
         report: CrashReport<'_>,
         previous_end: Option<Duration>,
@@ -86,6 +89,7 @@ impl PendingExit {
             machine: machine.to_owned(),
             service: shortened(report.unit.unwrap_or(report.program)),
             at,
+            released,
             status: ExitStatus::Signal(report.signal),
             origin: ExitOrigin::Kernel(shortened(report.program)),
             previous_end,
@@ -120,10 +124,11 @@ impl BootState {
     pub(super) fn explains(&self, exit: &PendingExit) -> bool {
         let is_near = |at: &Duration| at.abs_diff(exit.at) <= SETTLING_TIME;
         let same_end = signal_of(exit.status).and_then(|signal| self.last_signals.get(&signal));
-        same_end.is_some_and(is_near)
-            || self
-                .last_kill
-                .is_some_and(|kill| kill <= exit.at && is_near(&kill))
+        same_end.is_some_and(|end| {
+            exit.at <= *end + SETTLING_TIME && *end <= exit.released + SETTLING_TIME
+        }) || self
+            .last_kill
+            .is_some_and(|kill| kill <= exit.at && is_near(&kill))
             || self
                 .last_watchdog
                 .is_some_and(|at| exit.at < at + WATCHDOG_AFTERMATH)

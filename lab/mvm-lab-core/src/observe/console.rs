@@ -1,7 +1,10 @@
 //! Parses the lines of a console: messages of the kernel, of systemd, and of other processes in the
 //! journal.
 
-use mvm_agent::client::ExitStatus;
+use mvm_agent::{
+    client::ExitStatus,
+    fault::{DUMP_BEGINS, DUMP_ENDS},
+};
 
 use super::incident::IncidentKind;
 use crate::machine::CrashReport;
@@ -60,6 +63,9 @@ pub(super) enum ConsoleLine<'a> {
     /// This unit has ended, whether or not systemd has logged the exit.
     UnitStopped(&'a str),
     ProcessCrashed(CrashReport<'a>),
+    DumpBegins,
+    /// It has the number of the core, if one is saved.
+    DumpEnds(Option<u32>),
     /// systemd is about to abort this unit, because it has not responded or has asked for it.
     WatchdogTimeout(&'a str),
     /// The output of this process, such as `etcd[412]`.
@@ -70,7 +76,12 @@ pub(super) enum ConsoleLine<'a> {
 /// Returns the meaning of a line, and its message without the prefix.
 pub(super) fn parse(line: &str) -> (ConsoleLine<'_>, &str) {
     let stamped = || Some(line.strip_prefix('[')?.split_once("] ")?.1);
-    if let Some(mut report) = CrashReport::parse(stamped().unwrap_or(line)) {
+    let bare = stamped().unwrap_or(line);
+    if bare == DUMP_BEGINS {
+        return (ConsoleLine::DumpBegins, line);
+    } else if let Some(number) = bare.strip_prefix(DUMP_ENDS) {
+        return (ConsoleLine::DumpEnds(number.trim().parse().ok()), line);
+    } else if let Some(mut report) = CrashReport::parse(bare) {
         report.unit.take_if(|unit| *unit == AGENT_UNIT);
         if !starts_with_any(report.unit.unwrap_or_default(), &SYSTEM_UNITS) {
             return (ConsoleLine::ProcessCrashed(report), line);

@@ -8,7 +8,7 @@ use std::{
 use mvm_agent::client::ExitStatus;
 use mvm_text::quoted;
 use mvm_topology::{LogPattern, Topology, WorkloadSection};
-use mvm_verdict::Level;
+use mvm_verdict::{Code, Conclusion, Context, Level};
 
 use super::{
     boot::{BootState, ENTRIES_MAX, ExitOrigin, PendingExit, SETTLING_TIME, Stage, stem},
@@ -40,6 +40,7 @@ pub(super) struct IncidentDetector {
     forbidden: Vec<LogPattern>,
     expected_crashes: Vec<LogPattern>,
     pending: VecDeque<PendingExit>,
+    pub(super) has_workload: bool,
 }
 
 impl IncidentDetector {
@@ -85,7 +86,26 @@ impl IncidentDetector {
     /// Returns whether a crash that would count still waits for the end of its handler.
     pub(super) fn awaits_crash(&self, now: Duration) -> bool {
         let mut machines = self.machines.values();
-        machines.any(|machine| !machine.is_excused(now) && machine.boot.is_crashing(now))
+        machines.any(|machine| {
+            !machine.is_excused(now)
+                && (machine.boot.is_crashing(now) || machine.dumps.deadline(now).is_some())
+        })
+    }
+
+    /// Returns the machine and the core of the first crash that counts. Without a workload,
+    /// that of any process may explain the failure.
+    pub(super) fn first_core(&self, conclusion: &Conclusion) -> Option<(String, u32)> {
+        let crashes = conclusion.findings().iter().filter_map(|finding| {
+            let (it, name) = (&finding.evidence, finding.evidence.machine.as_ref()?);
+            let at = Duration::from_millis(it.at_ms?);
+            let core = self.machines.get(name)?.dumps.core_near(at)?;
+            let counts = !finding.is_remark() || it.context == Context::Script;
+            (it.code == Code::Crash && counts).then_some((finding.is_remark(), at, name, core))
+        });
+        let machines = self.machines.iter().filter(|_| !self.has_workload);
+        let any = machines.filter_map(|(name, it)| Some((it.dumps.saved.first()?.2, name)));
+        let first = crashes.min().map(|it| (it.3, it.2)).or(any.min());
+        first.map(|(core, name)| (name.clone(), core))
     }
 
     /// Classifies all ends of the phase, including those of services that never started again.
@@ -115,6 +135,7 @@ impl IncidentDetector {
         match activity {
             Activity::Connected => {
                 *boot = BootState::default();
+                machine.dumps.running = 0;
                 machine.crashes.note_boot(now);
                 machine.startups.note_boot(now);
             }
@@ -182,7 +203,7 @@ impl IncidentDetector {
         while self
             .pending
             .front()
-            .is_some_and(|exit| exit.at + SETTLING_TIME <= now)
+            .is_some_and(|exit| exit.released + SETTLING_TIME <= now)
         {
             if let Some(exit) = self.pending.pop_front() {
                 self.settle_exit(exit);
@@ -224,7 +245,9 @@ impl IncidentDetector {
 
     fn console_line(&mut self, now: Duration, name: &str, line: &str) {
         let (meaning, message) = console::parse(line);
-        self.check_line(now, name, None, line, message);
+        if !matches!(meaning, ConsoleLine::DumpBegins | ConsoleLine::DumpEnds(_)) {
+            self.check_line(now, name, None, line, message);
+        }
         let Some(machine) = self.machines.get_mut(name) else {
             return;
         };
@@ -270,8 +293,24 @@ impl IncidentDetector {
                 if !was_killed && !machine.is_excused(now) && self.pending.len() < ENTRIES_MAX {
                     machine.crashes.last_report = Some(now);
                     let previous_end = machine.crashes.previous_end(report.unit);
-                    self.pending
-                        .push_back(PendingExit::of(now, name, report, previous_end));
+                    let released = machine.dumps.deadline(now).unwrap_or(now);
+                    self.pending.push_back(PendingExit::of(
+                        now,
+                        released,
+                        name,
+                        report,
+                        previous_end,
+                    ));
+                }
+            }
+            ConsoleLine::DumpBegins => machine.dumps.begin(now),
+            ConsoleLine::DumpEnds(core) => {
+                machine
+                    .dumps
+                    .end(now, core.filter(|_| !machine.is_excused(now)));
+                let end = machine.dumps.deadline(now).unwrap_or(now);
+                for exit in self.pending.iter_mut().filter(|it| it.machine == name) {
+                    exit.released = exit.released.min(end);
                 }
             }
             ConsoleLine::WatchdogTimeout(unit) if machine.boot.timed_out.len() < ENTRIES_MAX => {
@@ -340,9 +379,6 @@ impl IncidentDetector {
         let Some(machine) = self.machines.get_mut(name) else {
             return;
         };
-        if let Some(signal @ 1..32) = signal_of(status) {
-            machine.boot.last_signals.insert(signal, at);
-        }
         let previous_end = machine.crashes.previous_end(Some(service));
         let stop = machine.boot.stopping.get(stem(service));
         let stage = if machine.boot.is_shutting_down
@@ -359,6 +395,15 @@ impl IncidentDetector {
                 .boot
                 .last_kill
                 .is_some_and(|kill| at < kill + KILL_AFTERMATH);
+        // A kill during a dump must not hide the crash, so the kernel's report then counts.
+        let kill = machine.boot.last_kill.filter(|_| was_killed);
+        let mut own = self.pending.iter().filter(|it| it.machine == name);
+        let was_dumping = kill.is_some_and(|kill| own.any(|it| it.at < kill && kill < it.released));
+        if let Some(signal @ 1..32) = signal_of(status)
+            && !was_dumping
+        {
+            machine.boot.last_signals.insert(signal, at);
+        }
         let is_main = !matches!(origin, ExitOrigin::ControlProcess);
         // A unit whose start fails in `ExecStartPre`, or before it forks, has no main process.
         let has_failed = !status.success() && (is_main || stage == Stage::Starting);
@@ -379,6 +424,7 @@ impl IncidentDetector {
                 machine,
                 service,
                 at,
+                released: at,
                 status,
                 origin,
                 previous_end,

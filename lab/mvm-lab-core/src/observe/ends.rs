@@ -10,6 +10,7 @@ use mvm_verdict::Level;
 
 use super::{
     boot::{BootState, ExitOrigin, PendingExit, Stage},
+    dumps::Dumps,
     expected::ExpectedCrashes,
     incident::{Incident, IncidentKind},
     log::{IncidentLog, Phase},
@@ -52,6 +53,7 @@ pub(super) struct WatchedMachine {
     pub(super) failed_ends: BTreeMap<String, u64>,
     pub(super) boot: BootState,
     pub(super) crashes: ExpectedCrashes,
+    pub(super) dumps: Dumps,
     pub(super) startups: Startups,
 }
 

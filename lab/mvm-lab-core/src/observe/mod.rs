@@ -7,6 +7,7 @@
 mod boot;
 mod console;
 mod detector;
+mod dumps;
 mod ends;
 mod expected;
 mod incident;

@@ -13,7 +13,7 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
 use mvm_clock::{Instant, timeout};
 use mvm_topology::{Topology, WorkloadSection};
-use mvm_verdict::{Code, Evidence, Level};
+use mvm_verdict::{Code, Conclusion, Evidence, Level};
 use parking_lot::Mutex;
 
 use super::{
@@ -77,6 +77,7 @@ impl RunObserver {
             note_known_failures(&shared, &properties, origin);
             shared.lock().observe(origin.elapsed(), machine, activity);
         });
+        machines.iter().for_each(|it| it.set_saves_cores(true));
         let observer = RunObserver {
             topology: Mutex::new(topology.clone()),
             machines,
@@ -99,6 +100,12 @@ impl RunObserver {
     /// Makes a run that is no test ignore all observations.
     pub fn turn_off(&self) {
         self.is_off.store(true, Relaxed);
+        self.all().for_each(|it| it.set_saves_cores(false));
+    }
+
+    /// See [`IncidentDetector::first_core`].
+    pub(crate) fn first_core(&self, conclusion: &Conclusion) -> Option<(String, u32)> {
+        self.detector.lock().first_core(conclusion)
     }
 
     /// Begins the default test of containers.
@@ -175,6 +182,7 @@ impl RunObserver {
         self.report_unapplied_damage();
         let mut detector = self.detector.lock();
         detector.settle_all();
+        detector.has_workload = true;
         let phase = if has_clients {
             Phase::Clients
         } else {

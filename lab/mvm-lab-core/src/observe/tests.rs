@@ -570,3 +570,40 @@ fn the_phase_decides_what_is_evidence() {
         assert_eq!(words.join(" "), expected, "{activities:?}");
     }
 }
+
+#[test]
+fn a_slow_dump_neither_doubles_nor_hides_a_crash() {
+    let mut dump = console("mvm-ci: dump begins\nmvm-ci: fatal signal 6 in 0::/: db");
+    dump.extend([ConsoleLine(""); 30]);
+    let end = ConsoleLine("mvm-ci: dump ends 0");
+    for rest in [
+        &[end, ABORT][..],
+        &[ABORT, end],
+        &[Killing("db"), ABORT, end],
+        &[LosingPower],
+    ] {
+        check(
+            "forbidden_logs = ['dump']",
+            &[&dump, rest].concat(),
+            "Crash!",
+        );
+    }
+}
+
+#[test]
+fn the_core_is_that_of_the_crash_that_counts() {
+    let mut detector = detector("expected_crashes = ['on purpose']");
+    let mut activities = vec![ServiceLine("db", "on purpose")];
+    for end in [
+        "mvm-ci: dump ends 0",
+        "mvm-ci: dump ends 1",
+        "mvm-ci: dump ends 2",
+    ] {
+        activities.extend([ConsoleLine("mvm-ci: dump begins"), ConsoleLine(end), ABORT]);
+        activities.extend([ServiceLine("db", "ready"); 20]);
+    }
+    feed(&mut detector, &activities);
+    let (log, scope) = (&detector.log, mvm_verdict::Scope::Whole);
+    let conclusion = mvm_verdict::decide(&log.evidence(), &log.policy, scope);
+    assert_eq!(detector.first_core(&conclusion), Some(("a".to_owned(), 1)));
+}

@@ -30,6 +30,7 @@ use crate::{
     interrupts::{Interrupt, Interrupts},
     lab::{Lab, StartBy},
     observe::RunObserver,
+    postmortem,
     replay::{self, Plan, ReplayTracker},
     run_folder::{RunFolder, RunFolderError, shell_line},
     scenario::{Failure, Outcome, Preparation, Run, Scenario},
@@ -67,6 +68,8 @@ pub struct RunOptions {
     pub lines: Option<LineListener>,
     /// Gets the machines of a replay where it stops or ends.
     pub inspector: Option<Arc<dyn Inspector>>,
+    /// Whether a run that did not pass gathers cores and stacks, unless it has an inspector.
+    pub postmortem: bool,
 }
 
 impl RunOptions {
@@ -85,6 +88,7 @@ impl RunOptions {
             listeners: Vec::new(),
             lines: None,
             inspector: None,
+            postmortem: true,
         }
     }
 }
@@ -380,10 +384,22 @@ impl ActiveRun {
             self.recorder.report(divergence);
             conclusion = conclude();
         }
+        let mut gathering = Duration::ZERO;
         if let Some(run) = run {
             let conductor = Conductor::current();
-            if conductor.as_ref().is_some_and(Conductor::is_void) {
-                // It has no machines to look into, and will start again.
+            // A void run has no machines to look into, and will start again.
+            let mut is_over = conductor.as_ref().is_some_and(Conductor::is_void);
+            if !is_over && self.options.postmortem && self.options.inspector.is_none() {
+                let began = Instant::now();
+                tokio::select! {
+                    biased;
+                    () = postmortem::gather(&run, &conclusion) => {}
+                    _ = interrupts.next() => is_over = true,
+                }
+                gathering = began.elapsed();
+            }
+            if is_over {
+                // Its machines end at once.
             } else if let Some(inspector) = &self.options.inspector {
                 log.print_only();
                 conductor.iter().for_each(Conductor::release);
@@ -406,12 +422,13 @@ impl ActiveRun {
                 },
             }
         }
+        postmortem::remove_unused(&self.folder);
         let report = Report {
             scenario: self.scenario,
             conclusion,
             properties,
             attachments: std::mem::take(&mut self.recorder.evidence.lock().attachments),
-            duration_ms: milliseconds(self.started.elapsed()),
+            duration_ms: milliseconds(self.started.elapsed().saturating_sub(gathering)),
             command: self.command,
             folder: self.folder.path().to_owned(),
         };

@@ -419,6 +419,12 @@ class Machine:
     def copy_from_vm(self, source: Union[str, Path], target_dir: Union[str, Path] = "") -> None:
         self.copy_from_machine(source, target_dir)
 
+    def core(self, process: Union[str, int]) -> Path:
+        """Saves a core of a running process, given by name or id, and prints its stack."""
+        path, description = self._ask("core", process=str(process))
+        print(description)
+        return Path(path)
+
     # Consoles and QEMU
 
     def send_console(self, chars: str) -> None:

@@ -106,7 +106,9 @@ fn machine_role(verb: &MachineVerb) -> RequestRole<'static> {
     use MachineVerb as Verb;
     match verb {
         Verb::CopyFromHost { source, .. } => RequestRole::Recorded(Some(source.into())),
-        Verb::CopyFromMachine { .. } => RequestRole::Uncacheable("copies files to the host"),
+        Verb::CopyFromMachine { .. } | Verb::Core { .. } => {
+            RequestRole::Uncacheable("copies files to the host")
+        }
         Verb::ForwardPort { .. } => RequestRole::Uncacheable("forwards a port"),
         Verb::Crash | Verb::Block { .. } => RequestRole::Uncacheable(INJECTS),
         Verb::Start { allow_reboot: true } | Verb::Forget => {

@@ -24,6 +24,9 @@ fn a_crash_fails_the_run() {
     assert_eq!(test.saved(&run)["broken"], "crash");
     let verdict: Value = serde_json::from_str(&test.read(&run, "verdict.json")).unwrap();
     assert_eq!(verdict["exits"][0]["lines"][0], "last words");
+    let core = verdict["cores"][0]["path"].as_str().unwrap();
+    assert!(core.contains("/cores/one.crash/"), "{core}");
+    assert!(said.contains("open its core: gdb "), "{said}");
 }
 
 #[test]
@@ -61,6 +64,22 @@ fn a_script_shows_a_crash_and_is_excused_by_a_lack_of_memory() {
     test.expect("test .", 0, "; db on one crashed at ");
     test.write("test.py", "one.succeed('dd bs=8G count=1 2>&-')");
     test.expect("test .", 3, "raise memory_mib");
+}
+
+#[test]
+fn a_timeout_leaves_the_threads_and_a_core_leaves_its_process_running() {
+    let test = Test::new(
+        "machines.one.services.db.command = ['httpd', '-f', '-h', '/']",
+        "pass",
+    );
+    let script = "one.wait_for_open_port(80)
+assert one.core('db').read_bytes()[1:4] == b'ELF'
+one.succeed('timeout 9 wget -O- http://127.0.0.1/etc/hosts')
+one.wait_for_open_port(81, timeout=1)";
+    test.write("test.py", script);
+    let said = test.expect("test . --deterministic", 1, "hang: the stack of ");
+    let stacks = test.read(&test.run_of(&said), "one.stacks.txt");
+    assert!(stacks.contains("inet_csk_accept"), "{stacks}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 impl Machine {
     /// Runs a request in the guest. `what` is passed to [`Machine::impossible`] if the guest
     /// refuses.
-    pub(in crate::machine) async fn order(
+    pub(crate) async fn order(
         &self,
         what: &'static str,
         order: &Order,
