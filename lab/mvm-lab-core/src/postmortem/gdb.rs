@@ -8,9 +8,10 @@ use crate::run_folder::shell_line;
 
 const GDB_TIME: Duration = Duration::from_secs(30);
 const FRAMES_SHOWN: usize = 8;
-/// `auto-load` includes libthread_db. Arguments may be secrets, and logs are often public.
-const SETTINGS: [&str; 3] = [
+/// The arguments of functions may be secrets, and logs are often public.
+const SETTINGS: [&str; 4] = [
     "set auto-load off",
+    "set libthread-db-search-path /dev/null",
     "set debuginfod enabled off",
     "set print frame-arguments presence",
 ];

@@ -49,12 +49,8 @@ pub(in crate::daemon::fault) fn handle_crash(crash: Crash) -> io::Result<()> {
     };
     log(&format!("{DUMP_ENDS} {number}"));
     rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
-    store::save(&number.to_string(), pid, core)?;
-    rustix::process::nice(19)?;
-    if number < LARGE_CORES_MAX {
-        store::copy_files(&number.to_string(), EARLY_FILES_BYTES)?;
-    }
-    Ok(())
+    let files_bytes = u64::from(number < LARGE_CORES_MAX) * EARLY_FILES_BYTES;
+    store::save(&number.to_string(), pid, &core, files_bytes)
 }
 
 /// Returns the number of a new directory, and the core for it.

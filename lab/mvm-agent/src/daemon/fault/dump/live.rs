@@ -50,7 +50,7 @@ pub(in crate::daemon::fault) fn save_live(
     let core = tracer.join().map_err(|_| io::ErrorKind::Other)??;
     match store::create(name) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-        _ => store::save(name, pid, core)?,
+        _ => store::save(name, pid, &core, 0)?,
     }
     store::complete(name)
 }

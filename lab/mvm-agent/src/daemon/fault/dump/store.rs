@@ -28,13 +28,15 @@ pub(super) fn create(name: &str) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(directory(name))
 }
 
-pub(super) fn save(name: &str, pid: i32, core: Core) -> io::Result<()> {
+/// Files of up to `files_bytes` come first, as a core that a power cut has shortened still opens.
+pub(super) fn save(name: &str, pid: i32, core: &Core, files_bytes: u64) -> io::Result<()> {
     let directory = directory(name);
     let (program, _) = core
         .files
         .first()
         .ok_or(io::Error::other("it is no 64-bit program"))?;
     fs::write(directory.join(FILE_LIST), serde_json::to_vec(&core.files)?)?;
+    copy_files(name, files_bytes)?;
     core.write(writer(
         &directory.join(format!("{}.{pid}.core", plain_name(program))),
     )?)
@@ -46,7 +48,7 @@ pub(in crate::daemon::fault) fn complete(name: &str) -> io::Result<()> {
     copy_files(name, FILES_BYTES_MAX)
 }
 
-pub(super) fn copy_files(name: &str, mut bytes_left: u64) -> io::Result<()> {
+fn copy_files(name: &str, mut bytes_left: u64) -> io::Result<()> {
     let directory = directory(name);
     let files: Vec<(String, u32)> = serde_json::from_slice(&fs::read(directory.join(FILE_LIST))?)?;
     for (path, checksum) in files {
