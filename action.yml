@@ -15,6 +15,8 @@ inputs:
     description: With `true`, merges the shards of this workflow run into one verdict, instead of running tests
   hunt:
     description: A name for the shards and their merge, if a workflow run has several hunts
+  pack:
+    description: With `true`, the artifact of a failure also has a file that replays it on another host. That file has the test's inputs and cores, with any secrets in them.
   program:
     description: The path of an installed mvm-ci. Without it, a release is downloaded.
   version:
@@ -44,6 +46,7 @@ runs:
         INPUT_ARGUMENTS: ${{ inputs.arguments }}
         INPUT_HUNT: ${{ inputs.hunt }}
         INPUT_MERGE: ${{ inputs.merge }}
+        INPUT_PACK: ${{ inputs.pack }}
         INPUT_PROGRAM: ${{ inputs.program }}
         INPUT_REPOSITORY: ${{ inputs.repository }}
         INPUT_SHA256: ${{ inputs.sha256 }}
@@ -80,6 +83,7 @@ runs:
         INPUT_ARGUMENTS: ${{ inputs.arguments }}
         INPUT_HUNT: ${{ inputs.hunt }}
         INPUT_MERGE: ${{ inputs.merge }}
+        INPUT_PACK: ${{ inputs.pack }}
         INPUT_SHARD: ${{ inputs.shard }}
         INPUT_TESTS: ${{ inputs.tests }}
         MATRIX_INDEX: ${{ strategy.job-index }}

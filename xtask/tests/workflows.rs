@@ -477,6 +477,26 @@ fn the_merge_gets_the_shards_that_passed_and_those_that_failed() {
 }
 
 #[test]
+fn inputs_and_cores_leave_the_runner_only_in_a_pack_that_was_asked_for() {
+    let runner = Runner::new();
+    fs::create_dir_all(runner.path("mvm-ci/bin")).unwrap();
+    fs::create_dir_all(runner.path("cache/inputs")).unwrap();
+    symlink(stand_ins().join("mvm-ci"), runner.path("mvm-ci/bin/mvm-ci")).unwrap();
+    for pack in ["", "true"] {
+        let inputs = [
+            ("INPUT_TESTS", "scenarios/fails"),
+            ("INPUT_PACK", pack),
+            ("CACHE_PREFIX", "mvm-ci-"),
+        ];
+        runner.step("test", &inputs);
+        let files = shell(&format!("tar -tf '{}'", output(&runner, "failures")));
+        assert_eq!(files.contains("fails-1/run.mvmpack"), pack == "true");
+        assert!(!files.contains("cores"), "{files}");
+        assert!(!runner.path("cache/inputs").exists());
+    }
+}
+
+#[test]
 fn bad_inputs_of_a_hunt_are_refused_before_the_installation() {
     for (inputs, complaint) in [
         ("INPUT_MERGE=yes", "must be true or false"),
