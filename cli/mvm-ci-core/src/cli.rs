@@ -65,7 +65,7 @@ pub use self::{
     shard::{MergeArgs, ShardArg, ShardArgs},
     value::TimeArg,
     worker::WorkerArgs,
-    workload::{ClientArgs, ExplainArgs, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
+    workload::{ClientArgs, ExplainArgs, RegressArgs, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
 };
 pub(crate) use self::{groups::with_grouped_help, workload::LATEST};
 
@@ -158,6 +158,8 @@ pub enum Command {
     Merge(MergeArgs),
     /// Packs a failed run and its inputs into one file, which replays on another host
     Pack(PackArgs),
+    /// Saves the failure of a workload as a regression test, which `mvm-ci test` then runs
+    Regress(RegressArgs),
 }
 
 /// Flags of `mvm-ci serve`. All but `restore` and `replace` are also configuration keys and

@@ -168,6 +168,19 @@ pub const SHRINK_EXIT_CODES: &[(u8, &str)] = &[
     ),
 ];
 
+/// The exit codes of `mvm-ci regress`.
+pub const REGRESS_EXIT_CODES: &[(u8, &str)] = &[
+    (0, "the regression test was written"),
+    (
+        USAGE,
+        "usage: the directory has no failed run of a workload",
+    ),
+    (
+        UNKNOWN,
+        "unknown: the failure recurred too rarely; no file was written",
+    ),
+];
+
 /// The table of `mvm-ci explain`.
 pub const EXPLAIN_EXIT_CODES: &[(u8, &str)] = &[
     (0, "the branches support a finding, which is printed"),
@@ -235,6 +248,7 @@ mod tests {
             ("`merge`", MERGE_EXIT_CODES),
             ("`shrink`", SHRINK_EXIT_CODES),
             ("`explain`", EXPLAIN_EXIT_CODES),
+            ("`regress`", REGRESS_EXIT_CODES),
             ("`check`", CHECK_EXIT_CODES),
             ("`run`", RUN_EXIT_CODES),
             ("`job`, `schedule`, `cluster`", NODE_EXIT_CODES),

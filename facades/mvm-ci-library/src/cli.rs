@@ -80,12 +80,12 @@ released_args! {
     } defaults [deterministic, shards, compose]
 
     /// Arguments of `mvm-ci replay`.
-    struct ReplayRunArgs without ["until", "recorded", "trust"] {
+    struct ReplayRunArgs without ["until", "repeat", "recorded", "trust"] {
         folder: PathBuf = required,
         test: Option<PathBuf> = optional,
         json: bool = required,
         run: RunArgs = nested,
-    } defaults [until, recorded, pack]
+    } defaults [until, repeat, recorded, pack]
 
     /// Arguments of `mvm-ci shrink`.
     struct ShrinkArgs without ["json", "trust"] {
@@ -172,7 +172,7 @@ released_args! {
 
 released_subcommands! {
     /// Subcommands of `mvm-ci`.
-    enum Command without ["debug", "explain", "init", "merge", "run", "worker"] {
+    enum Command without ["debug", "explain", "init", "merge", "pack", "regress", "run", "worker"] {
         Serve(ServeArgs) = "serve",
         Job(JobArgs) = "job",
         Schedule(ScheduleArgs) = "schedule",

@@ -1,8 +1,10 @@
-//! Loads tests, and adds up the episodes of hunts.
+//! Loads tests, adds up the episodes of hunts, and turns failures into regression tests.
 
+pub mod failure;
 mod guards;
 pub mod hunt;
 mod load;
+pub mod regression;
 
 pub use self::{
     guards::{Guards, TestBody},

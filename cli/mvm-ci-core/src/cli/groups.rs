@@ -8,8 +8,8 @@ const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Run tests",
         &[
-            "init", "test", "merge", "demo", "replay", "shrink", "explain", "pack", "report",
-            "check",
+            "init", "test", "merge", "demo", "replay", "shrink", "explain", "pack", "regress",
+            "report", "check",
         ],
     ),
     (

@@ -1,6 +1,10 @@
 //! The flags of workloads in `mvm-ci test`, and of `replay`, `shrink`, `explain` and `client`.
 
-use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
+use std::{
+    num::{NonZeroU32, NonZeroUsize},
+    path::PathBuf,
+    time::Duration,
+};
 
 use clap::{
     Args, ValueEnum,
@@ -18,7 +22,7 @@ use mvm_workload_core::clients;
 use super::{RunArgs, check::choice, value::Choice};
 use crate::{
     command_error::exit_code,
-    exit_codes::{EXPLAIN_EXIT_CODES, SHRINK_EXIT_CODES},
+    exit_codes::{EXPLAIN_EXIT_CODES, REGRESS_EXIT_CODES, SHRINK_EXIT_CODES},
 };
 
 const NO_FAULTS: &str = "none";
@@ -220,6 +224,9 @@ pub struct ReplayRunArgs {
     /// `mvm-ci ssh`
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     pub until: Option<Duration>,
+    /// Runs the faults of a workload on this many fresh seeds, on real time, and counts failures
+    #[arg(long, value_name = "TIMES", conflicts_with = "until")]
+    pub repeat: Option<NonZeroU32>,
     /// Tests the inputs that the run has kept, instead of today's files; the default for a pack
     #[arg(long, conflicts_with_all = ["test", "kernel"])]
     pub recorded: bool,
@@ -279,6 +286,34 @@ pub struct ExplainArgs {
     /// The restrictions of a pack.
     #[command(flatten)]
     pub pack: super::TrustArgs,
+}
+
+/// Flags of `mvm-ci regress`.
+#[derive(Debug, Args)]
+#[command(after_help = super::codes(REGRESS_EXIT_CODES))]
+pub struct RegressArgs {
+    /// The directory or pack of a workload that failed, or a directory of runs to take the latest
+    /// such run from; `latest` takes it from --runs
+    #[arg(value_name = "RUN", default_value = LATEST)]
+    pub folder: PathBuf,
+    /// Path of the test that gets the file [default: the recorded path]
+    #[arg(long, value_name = "DIR")]
+    pub test: Option<PathBuf>,
+    /// Time for choosing and measuring a schedule; the last three runs may exceed it
+    #[arg(long = "for", value_name = "DURATION", default_value = "10m", value_parser = super::lifetime)]
+    pub time: Duration,
+    /// Number of parallel runs
+    #[arg(long, value_name = "RUNS", default_value = "1")]
+    pub jobs: NonZeroUsize,
+    /// Writes every event to standard output as a line of JSON
+    #[arg(long)]
+    pub json: bool,
+    /// The trust in a pack.
+    #[command(flatten)]
+    pub pack: TrustArgs,
+    /// Lab settings.
+    #[command(flatten)]
+    pub run: RunArgs,
 }
 
 /// Flags of `mvm-ci client`.

@@ -17,11 +17,14 @@ use mvm_lab_core::{
     simulation::{OriginalRun, Plan, SavedStates},
 };
 use mvm_machine_core::status::Status;
-use mvm_suite::hunt::{
-    directories::has_failed,
-    explain::{
-        BranchOutcome, FailureSignature, Sample, Samples, branch_path,
-        findings::{self, Finding},
+use mvm_suite::{
+    failure::{FailureSignature, Recurrence},
+    hunt::{
+        directories::has_failed,
+        explain::{
+            Sample, Samples, branch_path,
+            findings::{self, Finding},
+        },
     },
 };
 use mvm_text::{counted, duration::show, listed, quoted};
@@ -224,7 +227,7 @@ impl Explainer<'_> {
         at_ms: u64,
         number: u32,
         failure: &FailureSignature,
-    ) -> CommandResult<Option<(u64, BranchOutcome)>> {
+    ) -> CommandResult<Option<(u64, Recurrence)>> {
         let seed =
             mvm_clock::derive_seed(self.original.seed().0, &format!("explain {at_ms} {number}"));
         let path = branch_path(&self.original, self.workload.as_ref(), at_ms, seed);
@@ -238,7 +241,7 @@ impl Explainer<'_> {
             return Ok(None);
         }
         let outcome = failure.classify(&report);
-        if let (BranchOutcome::Unknown, Some(why)) = (outcome, &report.conclusion.message()) {
+        if let (Recurrence::Unknown, Some(why)) = (outcome, &report.conclusion.message()) {
             let (at, why) = (
                 findings::time(at_ms),
                 why.lines().next().unwrap_or_default(),
@@ -270,9 +273,9 @@ fn budget_advice(replay: Duration, jobs: usize, allowed: Duration) -> Option<Str
         for &(at_ms, _) in round {
             total_ms += (END_MS - at_ms) / jobs.min(round.len()) as u64;
             let outcome = if at_ms < END_MS / 2 {
-                BranchOutcome::Passed
+                Recurrence::Passed
             } else {
-                BranchOutcome::Same
+                Recurrence::Same
             };
             samples.add(at_ms, outcome);
         }

@@ -10,6 +10,7 @@ mod deterministic;
 mod doctor;
 mod explain;
 mod flow;
+mod fresh_runs;
 mod generate;
 mod hangup;
 mod image;
@@ -27,6 +28,7 @@ mod pack;
 mod past_run;
 mod progress;
 mod qemu_opts;
+mod regress;
 mod repl;
 mod replay;
 mod report;
@@ -131,6 +133,11 @@ fn dispatch(command: Command) -> CommandResult<ExitCode> {
         Command::Console(arguments) => Plain.run(attach::console(arguments)),
         Command::Doctor(arguments) => Plain.run(doctor::doctor(arguments)),
         Command::Merge(arguments) => Plain.run(async { test::merge(&arguments) }),
+        Command::Regress(arguments) => plain_if(arguments.json).run(finish(
+            "regress",
+            arguments.json,
+            regress::regress(arguments),
+        )),
         Command::Pack(arguments) => Plain.run(finish("pack", arguments.json, async {
             pack::pack(&arguments)
         })),

@@ -4,20 +4,25 @@
 use mvm_lab_core::{
     event::{Event, Listener},
     report,
-    runner::Report,
     simulation::{OriginalRun, Plan},
 };
-use mvm_text::quoted;
+use mvm_suite::{
+    failure::FailureSignature,
+    regression::{Series, reseedable},
+};
 use mvm_verdict::Verdict;
 use mvm_workload_core::record::Record;
 
 use super::{
     deterministic::DeterministicError,
+    fresh_runs::FreshRuns,
     past_run::{Files, Opening, PastRun},
     result::CommandOutcome,
     run,
 };
 use crate::{cli::ReplayRunArgs, command_error::CommandResult};
+
+const CONFIRMING: &str = "`mvm-ci regress` measures how many runs confirm a fix\n";
 
 pub(super) async fn replay(arguments: ReplayRunArgs) -> CommandResult<CommandOutcome> {
     let opening = Opening {
@@ -33,6 +38,9 @@ pub(super) async fn replay(arguments: ReplayRunArgs) -> CommandResult<CommandOut
     };
     let past = PastRun::open(&arguments.folder, &arguments.run, opening)?;
     let folder = &past.folder;
+    if let Some(times) = arguments.repeat {
+        return repeat(&arguments, &past, times.get()).await;
+    }
     let listener = if arguments.json {
         report::json_lines(std::io::stdout())
     } else {
@@ -57,33 +65,47 @@ pub(super) async fn replay(arguments: ReplayRunArgs) -> CommandResult<CommandOut
         past.load(&record)?.try_client().await?;
         past.run(&record, options).await?
     };
-    if let Ok(original) = Record::read(folder)
-        && let Some(property) = &original.property
-        && report.verdict() != Verdict::Interrupted
-    {
+    if let Ok(original) = Record::read(folder) {
         original.pass_property_to(&report.folder)?;
-        run::print_text(arguments.json, &reproduction(property, &report))?;
+    }
+    let has_ended = report.verdict() != Verdict::Interrupted && arguments.until.is_none();
+    let failure = FailureSignature::read(folder).filter(|_| has_ended);
+    let recurred = failure.as_ref().map(|failure| failure.matches(&report));
+    if let Some(failure) = failure {
+        run::print_text(arguments.json, &format!("{}\n", failure.describe(&report)))?;
+    }
+    if recurred == Some(false) && past.record().is_ok() {
+        run::print_text(arguments.json, CONFIRMING)?;
     }
     run::print_folder(arguments.json, &report)?;
-    Ok(CommandOutcome::of_run(&report).with_path("original", folder))
+    Ok(CommandOutcome::of_run(&report)
+        .with_path("original", folder)
+        .with("recurred", recurred))
 }
 
-/// Returns a line that says whether a replay violated the property `name` again.
-fn reproduction(name: &str, report: &Report) -> String {
-    let properties = &report.properties;
-    let is_violated = properties
-        .iter()
-        .any(|property| property.name == name && property.violation().is_some());
-    let name = quoted(name);
-    if is_violated {
-        return format!("reproduced: the property {name} was violated again\n");
-    }
-    let instead = match properties.first_violated() {
-        Some(other) => format!(", but {} was", quoted(&other.name)),
-        None if report.verdict() == Verdict::Failed => ", and this is another failure".to_owned(),
-        None => String::new(),
+/// Runs the faults of a run on fresh seeds.
+async fn repeat(
+    arguments: &ReplayRunArgs,
+    past: &PastRun,
+    times: u32,
+) -> CommandResult<CommandOutcome> {
+    let record = reseedable(&past.record()?);
+    let test = past.load(&record)?;
+    test.try_client().await?;
+    let options = |command, listener| {
+        run::options(&arguments.run, [command, past.words()].concat(), listener)
     };
-    format!("not reproduced: the property {name} was not violated{instead}\n")
+    let fresh = FreshRuns::new(&options, arguments.json, 1)?;
+    let report = fresh
+        .complete("replay", &test, Series::new(&record, times))
+        .await?;
+    let recurred = report.attachments["regression"]["failed"] != 0;
+    if !recurred {
+        run::print_text(arguments.json, CONFIRMING)?;
+    }
+    Ok(CommandOutcome::of_run(&report)
+        .with_path("original", &past.folder)
+        .with("recurred", recurred))
 }
 
 /// Returns a listener that prints only warnings, which say why a replay is not exact.

@@ -20,11 +20,15 @@ use mvm_lab_core::{
     simulation::OriginalRun,
 };
 use mvm_machine_core::status::Status;
+use mvm_suite::{
+    failure::{FailureSignature, Recurrence},
+    regression::UNSHRUNK_FILE,
+};
 use mvm_text::{counted, duration::show, quoted};
 use mvm_verdict::Verdict;
 use mvm_workload_core::{
     faults::PlannedFault,
-    record::Record,
+    record::{RECORD_FILE, Record},
     shrink::{Case, MEASURED_RUNS, Search, Tally},
 };
 
@@ -138,6 +142,14 @@ pub(super) async fn shrink(arguments: ShrinkArgs) -> CommandResult<CommandOutcom
         // The result may be the original run, which has no such file.
         let _ = fs::remove_file(shrinker.smallest.join(latest::CANDIDATE));
         if shrinker.smallest != past.folder {
+            // Without this file, `regress` only has fewer schedules to try.
+            let keep = |name| {
+                fs::copy(
+                    past.folder.join(name),
+                    shrinker.smallest.join(UNSHRUNK_FILE),
+                )
+            };
+            let _ = keep(UNSHRUNK_FILE).or_else(|_| keep(RECORD_FILE));
             let _ = runs_directory::link(&shrinker.smallest, Some("shrunk"));
         }
     }
@@ -172,7 +184,7 @@ impl Shrinker<'_> {
         let mut replay_time = Duration::ZERO;
         let status = Status::new("shrinking");
         loop {
-            let (limit, smallest) = (show(allowed), describe(self.search.best().0));
+            let (limit, smallest) = (show(allowed), describe(self.search.best().0, &self.record));
             status.set(format_args!(
                 "shrinking for up to {limit}; the smallest so far: {smallest}"
             ));
@@ -334,35 +346,20 @@ impl Shrinker<'_> {
         self.mark(&report)?;
         let validity = report.attachments.get("validity");
         let is_valid = validity.is_some_and(|word| *word == Validity::Valid.to_string());
-        // A script may expect the failure: then it passes with it, and not without.
-        let failed = match (
-            Record::read(&report.folder).ok().filter(|found| {
-                found.broken.is_some()
-                    || self.record.property.is_some() && found.fails_like(&self.record)
-            }),
-            report.verdict(),
-        ) {
-            (Some(found), _) => Some(found.fails_like(&self.record)),
-            (None, _) if is_valid => Some(false),
-            (None, Verdict::Passed | Verdict::Failed) => Some(false),
-            (None, Verdict::Unknown | Verdict::Unfit | Verdict::Interrupted) => None,
+        let signature = FailureSignature::of_workload(&self.record);
+        let recurrence = match signature.classify(&report) {
+            Recurrence::Unknown if signature.matches(&report) => Recurrence::Same,
+            Recurrence::Unknown if is_valid => Recurrence::Passed,
+            other => other,
         };
-        let result = match failed {
-            Some(true) => "failed again",
-            Some(false)
-                if report.verdict() == Verdict::Failed && self.record.property.is_some() =>
-            {
-                "failed in another way"
-            }
-            Some(false) => "did not fail",
-            None => report.verdict().word(),
-        };
+        let failed = (recurrence != Recurrence::Unknown).then_some(recurrence == Recurrence::Same);
+        let result = recurrence.words(&report);
         let purpose = if self.search.is_searching() {
             ""
         } else {
             "measuring "
         };
-        let (case, number) = (describe(case), self.search.tally().runs + 1);
+        let (case, number) = (describe(case, &self.record), self.search.tally().runs + 1);
         run::print_text(
             self.arguments.json,
             &format!("{purpose}{case}, run {number}: {result}\n"),
@@ -405,7 +402,10 @@ impl Shrinker<'_> {
                 counted(runs, "run", "runs")
             ),
         };
-        let mut text = format!("\n{ending}\nthe smallest: {}; {rate}\n", describe(case));
+        let mut text = format!(
+            "\n{ending}\nthe smallest: {}; {rate}\n",
+            describe(case, &self.record)
+        );
         if let Some(kind) = self.record.leader_change {
             let _ = writeln!(text, "{:>10}  a change of the leader by {kind}", "first");
         }
@@ -418,15 +418,18 @@ impl Shrinker<'_> {
     }
 }
 
-fn describe(case: &Case) -> String {
+/// A change of the leader counts as a fault. It lasts until the failover.
+fn describe(case: &Case, record: &Record) -> String {
+    let changes = usize::from(record.leader_change.is_some());
     let total_ms = case
         .faults
         .iter()
         .fold(0_u64, |sum, fault| sum.saturating_add(fault.lasts_ms));
     format!(
-        "{} of {:.1} s in all, {}",
-        counted(case.faults.len(), "fault", "faults"),
+        "{} of {:.1} s in all{}, {}",
+        counted(case.faults.len() + changes, "fault", "faults"),
         total_ms as f64 / 1000.0,
+        " plus a failover".repeat(changes),
         counted(case.clients, "client", "clients")
     )
 }

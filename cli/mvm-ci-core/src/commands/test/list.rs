@@ -4,7 +4,7 @@ use std::{io::Write as _, path::Path, process::ExitCode};
 
 use serde_json::json;
 
-use super::{super::output::json_line, SelectedTest};
+use super::{super::output::json_line, RunnableTest, SelectedTest};
 use crate::{command_error::CommandResult, shipped};
 
 /// Lists all scenarios. The titles of their groups go to standard error, so that each line of
@@ -50,6 +50,17 @@ pub(super) fn tests(chosen: &[SelectedTest], json: bool) -> CommandResult<ExitCo
     let width = chosen.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     for (name, scenario) in chosen {
         let (key, prefix, text) = match scenario {
+            Ok(RunnableTest {
+                regression: Some(it),
+                ..
+            }) => {
+                let (failed, runs) = (it.before.failed, it.before.runs);
+                (
+                    "about",
+                    "",
+                    format!("failed {failed} of {runs} times before"),
+                )
+            }
             Ok(runnable) => ("about", "", runnable.test.scenario.about.to_string()),
             Err(error) => {
                 exit_code = error.exit_code();

@@ -9,6 +9,7 @@ mod hunt;
 mod junit_file;
 mod list;
 mod merge;
+mod regressions;
 mod shard;
 mod suite;
 mod summary;
@@ -19,6 +20,7 @@ use std::{collections::BTreeMap, path::Path, process::ExitCode, sync::Arc};
 use mvm_lab_core::{
     interrupts::Interrupts, report::Junit, runner::RunError, scenario::Scenario, seed::Seed, warm,
 };
+use mvm_suite::regression::Regression;
 use mvm_text::quoted;
 use mvm_verdict::Verdict;
 use mvm_workload_core::spec::Source;
@@ -178,12 +180,17 @@ type SelectedTest = (String, Result<RunnableTest, StartError>);
 struct RunnableTest {
     test: Test,
     hunt: Option<HuntSetup>,
+    regression: Option<Regression>,
 }
 
 impl From<Scenario> for RunnableTest {
     fn from(scenario: Scenario) -> RunnableTest {
         let test = scenario.into();
-        RunnableTest { test, hunt: None }
+        RunnableTest {
+            test,
+            hunt: None,
+            regression: None,
+        }
     }
 }
 
@@ -200,6 +207,17 @@ fn select_tests(
         let Some(runnable) = find_test(program, name, arguments, shard).transpose() else {
             return Err(unknown_scenario(program, name).into());
         };
+        // They come first, so that the output of a hunt still ends with its verdict.
+        if runnable
+            .as_ref()
+            .is_ok_and(|it| it.test.recipe.is_some() && it.regression.is_none())
+        {
+            for file in regressions::beside(name.as_ref(), arguments)? {
+                if !arguments.scenarios.contains(&file) {
+                    chosen.push((file.clone(), regression(&file, arguments).map_err(Arc::new)));
+                }
+            }
+        }
         chosen.push((name.clone(), runnable.map_err(Arc::new)));
     }
     if chosen.is_empty() {
@@ -233,6 +251,9 @@ fn find_test(
     shard: Option<&Assignment>,
 ) -> CommandResult<Option<RunnableTest>> {
     let path = Path::new(name);
+    if Regression::is_named(path) {
+        return regression(name, arguments).map(Some);
+    }
     let mut known = mvm_selftest::all(program);
     let is_path = path.exists() || path.with_extension("toml").is_file();
     known.retain(|scenario| !(is_path && PATH_FIRST.contains(&&*scenario.name)));
@@ -281,9 +302,22 @@ fn find_test(
             arguments.workload.is_used(),
             &BTreeMap::new(),
         )?;
-        return Ok(Some(RunnableTest { test, hunt }));
+        return Ok(Some(RunnableTest {
+            test,
+            hunt,
+            regression: None,
+        }));
     }
     Ok(None)
+}
+
+fn regression(file: &str, arguments: &TestArgs) -> CommandResult<RunnableTest> {
+    let (test, regression) = regressions::load(file, arguments)?;
+    Ok(RunnableTest {
+        test,
+        hunt: None,
+        regression: Some(regression),
+    })
 }
 
 fn built_in(scenario: Scenario) -> CommandResult<RunnableTest> {

@@ -13,19 +13,21 @@ use std::{
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use mvm_lab_core::{
     durations::Durations,
-    event::Listener,
+    event::{Listener, TimedEvent},
     interrupts::{Interrupt, Interrupts},
+    lab::StartBy,
     report::{self, Junit, PrefixWriter},
     runner::{KeepRunning, Report, RunOptions},
     scenario::Scenario,
     seed::Seed,
 };
 use mvm_machine_core::{cache::Cache, host::memory_available_bytes, pool::Pool};
+use mvm_suite::regression::{Regression, Series};
 use mvm_topology::{Container, Topology};
 use mvm_verdict::{Code, Evidence, Verdict};
 
 use super::{
-    super::{deterministic, result::CommandOutcome, run, workload::Test},
+    super::{deterministic, fresh_runs::FreshRuns, result::CommandOutcome, run, workload::Test},
     RunnableTest, SelectedTest, StartError,
     hunt::Episodes,
     shard::Shard,
@@ -210,11 +212,20 @@ impl Suite<'_> {
         &self,
         at: usize,
         name: &str,
-        RunnableTest { test, hunt }: &RunnableTest,
+        RunnableTest {
+            test,
+            hunt,
+            regression,
+        }: &RunnableTest,
         label: &str,
         jobs: usize,
     ) -> CommandResult<Report> {
         test.try_client().await?;
+        if let Some(regression) = regression {
+            return self
+                .confirm(name, test, regression, self.jobs() / jobs)
+                .await;
+        }
         if let (Some(setup), Some(allowed)) = (hunt, self.arguments.workload.hunt) {
             let shard = self.shard.as_ref();
             return Episodes::new(self, label, test, setup)
@@ -235,6 +246,40 @@ impl Suite<'_> {
         let options = self.options(command, label, self.listener(label, jobs));
         let report = self.run_test(test, options).await?;
         run::print_folder(self.arguments.json, &report)?;
+        Ok(report)
+    }
+
+    /// Runs a regression test as one JUnit case, on real time as in its measurement.
+    async fn confirm(
+        &self,
+        name: &str,
+        test: &Test,
+        regression: &Regression,
+        jobs: usize,
+    ) -> CommandResult<Report> {
+        let options = |command, listener| {
+            // A pause must be announced.
+            let is_shown = self.arguments.pause_on_failure;
+            let listener = if is_shown {
+                self.listener(name, 1)
+            } else {
+                listener
+            };
+            let mut options = self.options(command, name, listener);
+            options.listeners.truncate(1);
+            if regression.is_cold {
+                options.start = StartBy::ColdBoot;
+            }
+            options
+        };
+        let series = Series::confirming(&regression.record, regression.before);
+        let fresh = FreshRuns::new(&options, self.arguments.json, jobs)?;
+        let report = fresh.complete(name, test, series).await?;
+        if let Some(junit) = &self.junit {
+            let ended =
+                TimedEvent::run_ended(&report.conclusion, &Default::default(), report.duration_ms);
+            junit.listener(name)(&ended);
+        }
         Ok(report)
     }
 
@@ -301,7 +346,9 @@ pub(super) fn run_label<'n>(
 ) -> &'n str {
     let of_this_name = |(_, other): &&SelectedTest| {
         let other = other.as_ref();
-        other.is_ok_and(|other| other.test.scenario.name == scenario.name)
+        other.is_ok_and(|other| {
+            other.regression.is_none() && other.test.scenario.name == scenario.name
+        })
     };
     match chosen.iter().filter(of_this_name).count() {
         1 => &scenario.name,

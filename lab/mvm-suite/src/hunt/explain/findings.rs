@@ -195,16 +195,13 @@ pub fn text(samples: &[Sample], findings: &[Finding]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::samples::BranchOutcome::{self, Other, Passed, Same, Unknown},
-        FindingKind::*,
-        *,
-    };
+    use super::{FindingKind::*, *};
+    use crate::failure::Recurrence::{self, Other, Passed, Same, Unknown};
 
     /// Explains a run of 64 s with at most `budget` branches.
     fn explain(
         budget: usize,
-        outcome: impl Fn(u64, u32) -> BranchOutcome,
+        outcome: impl Fn(u64, u32) -> Recurrence,
     ) -> Vec<(FindingKind, u64, u64)> {
         let (mut samples, mut done) = (Samples::new(64_000), 0);
         while done < budget && !samples.next_round().is_empty() {

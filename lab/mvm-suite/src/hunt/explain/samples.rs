@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use crate::failure::Recurrence;
+
 /// The number of branches that must all fail before a failure is called certain.
 pub(super) const CERTAIN_BRANCHES: u32 = 12;
 /// The first times, in eighths of the run. Late branches are the cheapest.
@@ -36,19 +38,6 @@ struct Pass {
     at_rise: u32,
     /// A rise is narrowed to one of this many parts of the run.
     parts: u64,
-}
-
-/// The end of a branch, compared with the original failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BranchOutcome {
-    /// It failed in the same way.
-    Same,
-    /// It failed in another way.
-    Other,
-    /// It passed.
-    Passed,
-    /// It neither passed nor failed.
-    Unknown,
 }
 
 /// The outcomes of the branches from one time.
@@ -93,14 +82,14 @@ impl Samples {
     }
 
     /// Counts a branch.
-    pub fn add(&mut self, at_ms: u64, outcome: BranchOutcome) {
+    pub fn add(&mut self, at_ms: u64, outcome: Recurrence) {
         let sample = self.by_time.entry(at_ms).or_default();
         sample.at_ms = at_ms;
         match outcome {
-            BranchOutcome::Same => sample.same += 1,
-            BranchOutcome::Other => sample.other += 1,
-            BranchOutcome::Passed => sample.passed += 1,
-            BranchOutcome::Unknown => sample.unknown += 1,
+            Recurrence::Same => sample.same += 1,
+            Recurrence::Other => sample.other += 1,
+            Recurrence::Passed => sample.passed += 1,
+            Recurrence::Unknown => sample.unknown += 1,
         }
     }
 

@@ -1,0 +1,173 @@
+//! The file of a regression test: a part of `workload.json`, and its measured failures.
+
+use std::{
+    fs,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+use mvm_text::quoted;
+use mvm_topology::{Definition, Selection};
+use mvm_workload_core::{record::Record, shrink::Tally};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::hunt::directories::children;
+
+const SUFFIX: &str = ".regression.json";
+/// The keys of the file. The other keys of a record may describe the host.
+const KEYS: &str = "version test selection cold seed turn kind dequeues clients time_ms broken \
+                    denied property exits failed runs leader_change first_leader faults";
+
+/// The file is unreadable or malformed.
+#[derive(Debug, thiserror::Error)]
+#[error("could not read the regression test {}: {}", quoted(.0.display()), .1)]
+pub struct RegressionError(PathBuf, String);
+
+/// A regression test.
+#[derive(Clone, Debug)]
+pub struct Regression {
+    /// The schedule and the failure. Its `test` is a path on this host.
+    pub record: Record,
+    /// The failures of the unfixed program.
+    pub before: Tally,
+    /// Whether they were measured with `--cold`.
+    pub is_cold: bool,
+}
+
+#[derive(Deserialize)]
+struct FurtherKeys {
+    failed: u32,
+    runs: u32,
+    #[serde(default)]
+    cold: bool,
+}
+
+impl Regression {
+    /// Returns whether a path has the name of such a file. Editors' hidden files do not count.
+    pub fn is_named(path: &Path) -> bool {
+        name(path).ends_with(SUFFIX) && !name(path).starts_with('.')
+    }
+
+    /// Returns the files beside a test, except those that belong to another test there.
+    pub fn find(test: &Path) -> Vec<PathBuf> {
+        let own = Definition::file(test);
+        let is_foreign = |file: Regression| {
+            let other = Definition::file(file.record.test.as_ref());
+            other.file_name() != own.file_name() && other.exists()
+        };
+        let names = children(own.with_file_name(".")).filter(|path| Regression::is_named(path));
+        let mut paths = Vec::from_iter(names.map(|path| own.with_file_name(name(&path))));
+        paths.retain(|path| !Regression::read(path).is_ok_and(is_foreign));
+        paths.sort();
+        paths
+    }
+
+    /// Reads a file.
+    pub fn read(path: &Path) -> Result<Regression, RegressionError> {
+        let error = |why: &dyn ToString| RegressionError(path.to_owned(), why.to_string());
+        let text = fs::read_to_string(path).map_err(|why| error(&why))?;
+        let text = text.trim_start_matches('\u{feff}');
+        let mut record = Record::parse(text.as_bytes()).map_err(|why| error(&why))?;
+        let FurtherKeys { failed, runs, cold } =
+            serde_json::from_str(text).map_err(|why| error(&why))?;
+        if failed > runs || !record.has_failure() {
+            return Err(error(
+                &"it must name a failure, and `failed` must not exceed `runs`",
+            ));
+        }
+        let test = PathBuf::from_iter(path.with_file_name(&record.test).components());
+        record.test = test.to_string_lossy().into_owned();
+        Ok(Regression {
+            record,
+            before: Tally { runs, failed },
+            is_cold: cold,
+        })
+    }
+
+    /// Writes a new file beside the topology, and returns its path.
+    pub fn write(&self) -> io::Result<PathBuf> {
+        let (mut record, test) = (self.record.clone(), Path::new(&self.record.test));
+        let topology = Definition::file(test);
+        record.test = if test.is_dir() {
+            ".".to_owned()
+        } else {
+            name(&topology)
+        };
+        record.selection = portable(&record.selection);
+        record.exits.retain(|exit| exit.fails);
+        record.exits.iter_mut().for_each(|exit| exit.lines.clear());
+        let mut all = serde_json::to_value(record)?;
+        (all["failed"], all["runs"]) = (self.before.failed.into(), self.before.runs.into());
+        all["cold"] = self.is_cold.into();
+        let kept = KEYS.split(' ').filter_map(|key| Some((key, all.get(key)?)));
+        let kind = all["broken"].as_str().unwrap_or("property");
+        let path =
+            topology.with_file_name(format!("{kind}-{:06x}{SUFFIX}", self.record.seed >> 40));
+        let lines = Vec::from_iter(kept.map(|(key, value)| match value {
+            Value::Array(items) if !items.is_empty() => {
+                let items = Vec::from_iter(items.iter().map(Value::to_string));
+                format!("  \"{key}\": [\n    {}\n  ]", items.join(",\n    "))
+            }
+            _ => format!("  \"{key}\": {value}"),
+        }));
+        writeln!(
+            fs::File::create_new(&path)?,
+            "{{\n{}\n}}",
+            lines.join(",\n")
+        )?;
+        Ok(path)
+    }
+
+    /// Takes paths, the password, the variant, the memory and rules for properties from `flags`.
+    /// Fails with the name of a flag that selects another test than the measured one.
+    pub fn apply(&mut self, flags: &Selection) -> Result<(), &'static str> {
+        fn differs<T: Default + PartialEq>(flag: &T, own: &T) -> bool {
+            *flag != T::default() && flag != own
+        }
+        let (given, own) = (portable(flags), &mut self.record.selection);
+        let conflicts = [
+            ("--file", given.files != own.files),
+            ("--env-file", given.env_files != own.env_files),
+            ("--password", given.password < own.password),
+            ("--workload", differs(&given.kind, &Some(self.record.kind))),
+            (
+                "--consistency",
+                differs(&given.consistency, &own.consistency),
+            ),
+            ("--client", differs(&given.client, &own.client)),
+            ("--port", differs(&given.port, &own.port)),
+            ("--servers", differs(&given.servers, &own.servers)),
+            ("--user", differs(&given.user, &own.user)),
+            ("--database", differs(&given.database, &own.database)),
+            ("--profile", differs(&given.profiles, &own.profiles)),
+            ("--service", differs(&given.services, &own.services)),
+            ("--without", differs(&given.without, &own.without)),
+            ("--no-flush", differs(&given.no_flush, &own.no_flush)),
+        ];
+        let flags = flags.clone();
+        (own.files, own.env_files) = (flags.files, flags.env_files);
+        (own.password, own.properties) = (flags.password, flags.properties);
+        own.variant = flags.variant.or(own.variant.take());
+        own.memory_mib = flags.memory_mib.or(own.memory_mib);
+        let conflict = conflicts.into_iter().find(|(_, differs)| *differs);
+        conflict.map_or(Ok(()), |(flag, _)| Err(flag))
+    }
+}
+
+/// Keeps only the names of files, and only the presence of a password.
+fn portable(selection: &Selection) -> Selection {
+    let mut selection = selection.clone();
+    for path in selection.files.iter_mut().chain(&mut selection.env_files) {
+        *path = name(path).into();
+    }
+    selection.password.iter_mut().for_each(String::clear);
+    selection
+}
+
+fn name(path: &Path) -> String {
+    path.file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
+}
