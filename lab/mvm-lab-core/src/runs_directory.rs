@@ -47,8 +47,11 @@ pub fn link(run: &Path, failure: Option<&str>) -> io::Result<()> {
     let failed = failure.map(|failure| format!("{name}-{failure}"));
     for (directory, names) in [("latest", &latest[..]), ("failed", &[failed.as_deref()])] {
         let directory = runs.join(directory);
-        fs::create_dir_all(&directory)?;
         let new = Vec::from_iter(names.iter().flatten().map(|name| directory.join(name)));
+        if new.is_empty() && !directory.exists() {
+            continue;
+        }
+        fs::create_dir_all(&directory)?;
         entries(&directory)
             .filter(|old| old.is_symlink() && (new.contains(old) || !old.exists()))
             .try_for_each(fs::remove_file)?;

@@ -20,14 +20,13 @@ use mvm_verdict::{Conclusion, Verdict};
 use serde_json::{Value, json};
 
 use super::{
-    super::result::with_conclusion,
     junit_file::JunitFile,
     summary::{Summary, conclusion_lines, lossy},
 };
 use crate::{
     cli::MergeArgs,
     command_error::{CommandError, CommandResult},
-    commands::{print_error, run},
+    commands::{print_error, result::with_conclusion, run},
     exit_codes::USAGE,
 };
 
