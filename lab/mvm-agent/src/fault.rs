@@ -30,6 +30,8 @@ pub enum Order {
     Signal(Selector, Signal),
     /// Sends a signal to those of these processes that still exist, and answers with them.
     SignalEach(Vec<ProcessId>, Signal),
+    /// Logs the buffered output of all processes, and answers with the programs that had any.
+    FlushOutput,
     /// Fills the file systems on a disk, and answers with their types.
     Fill(FileSystems),
     /// Removes the files that fill the file systems on a disk, and answers with their types.
@@ -91,6 +93,8 @@ pub struct Answer {
     pub processes: Vec<ProcessId>,
     /// The types of the file systems that were filled or emptied.
     pub types: BTreeSet<String>,
+    /// The programs that had buffered output.
+    pub programs: Vec<String>,
     /// The files that were damaged.
     pub files: Vec<String>,
     /// The server that was found.

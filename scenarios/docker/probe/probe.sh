@@ -19,8 +19,8 @@ process() {
     see user id
     see directory pwd
     see umask umask
-    see environment 'env | grep -v -e ^HOSTNAME= -e ^ANTITHESIS_ | sort'
-    see environment.sdk 'env | grep ^ANTITHESIS_ | sort'
+    see environment 'env | grep -v -e ^HOSTNAME= -e ^ANTITHESIS_ -e ^PYTHONUNBUFFERED= | sort'
+    see environment.sdk 'env | grep -e ^ANTITHESIS_ -e ^PYTHONUNBUFFERED= | sort'
     see streams 'echo $streams'
     see priority 'cut -d " " -f 18,19,41 /proc/self/stat; cat /proc/self/oom_score_adj'
     see signals 'grep -E "^Sig(Blk|Ign)" /proc/self/status'

@@ -15,6 +15,8 @@ use crate::sdk::{self, DIRECTORY, LIBRARY, MESSAGES, OUTPUT, RANDOM, STOP_FAULTS
 const GENERATOR: &str = "/run/systemd/system-generators/mvm-sdk";
 /// systemd reads it after the topology's `environment.conf`.
 const MANAGER_SETTINGS: &str = "/run/systemd/system.conf.d/mvm-sdk.conf";
+/// systemd reads it before the topology's `environment.conf`.
+const MANAGER_DEFAULTS: &str = "/run/systemd/system.conf.d/00-mvm.conf";
 
 /// Creates the files at boot, so that snapshots have them.
 pub(super) fn create() -> io::Result<()> {
@@ -33,6 +35,8 @@ pub(super) fn add_to_systemd(library: &Path) -> io::Result<()> {
     let variables = sdk::variables(DIRECTORY).map(|(name, value)| format!("{name}={value}"));
     let settings = format!("[Manager]\nDefaultEnvironment={}\n", variables.join(" "));
     write(MANAGER_SETTINGS, 0o644, settings.as_bytes())?;
+    let defaults = b"[Manager]\nDefaultEnvironment=PYTHONUNBUFFERED=1\n";
+    write(MANAGER_DEFAULTS, 0o644, defaults)?;
     write(GENERATOR, 0o755, include_bytes!("sdk_generator.sh"))
 }
 

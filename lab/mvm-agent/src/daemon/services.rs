@@ -14,6 +14,7 @@ use rustix::process::{Pid, test_kill_process_group};
 
 use super::backlog::Backlog;
 use super::container;
+use super::fault::buffered_output;
 use super::launch::{self, Launch};
 use super::sys::{self, Leads};
 use super::work::{failure, refusal};
@@ -145,6 +146,9 @@ impl Services {
     pub(super) fn signal(&mut self, name: &str, signal: i32) -> Result<(), Failure> {
         let operation = || format!("send signal {signal} to the service `{name}`");
         let service = self.find(name).ok_or_else(|| unknown(operation()))?;
+        if signal == libc::SIGKILL && service.status.is_none() {
+            buffered_output::flush([service.pid()]);
+        }
         service
             .signal(signal)
             .map_err(|error| failure(operation(), &error))

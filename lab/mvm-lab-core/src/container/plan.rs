@@ -156,7 +156,8 @@ fn environment(
 ) -> BTreeMap<String, String> {
     let hostname = container.hostname.as_ref().unwrap_or(&machine.name);
     let defaults = [("PATH", PATH), ("HOSTNAME", hostname)].into_iter();
-    let variables = defaults.chain(
+    let of_tests = (!container.lacks_sdk).then_some(("PYTHONUNBUFFERED", "1"));
+    let variables = defaults.chain(of_tests).chain(
         image
             .env
             .iter()

@@ -62,6 +62,9 @@ impl Machine {
             let own = spec.environment.entry(name.clone());
             own.or_insert_with(|| value.clone());
         }
+        // A kill would lose Python's buffer.
+        let unbuffered = spec.environment.entry("PYTHONUNBUFFERED".to_owned());
+        unbuffered.or_insert_with(|| "1".to_owned());
         let place = self.service_context(name)?;
         let mut services = self.services.0.lock().await;
         let started = Service::start(place, &spec).await;

@@ -1,9 +1,11 @@
-//! Gathers cores and stacks for developers, after the verdict of a run that did not pass.
+//! Gathers cores, stacks, logs and files after the verdict of a run that did not pass.
 //!
 //! Guests save cores in the shared directory. `cores` takes them from there, and `gdb` reads them.
 
+mod collect;
 mod cores;
 mod gdb;
+mod logs;
 
 use std::{fs, io, path::Path, time::Duration};
 
@@ -36,7 +38,7 @@ const HANGS: [Code; 4] = [
 ];
 const TAKE_CORE: &str = "take a core on";
 
-/// Ends the deterministic part of the run, if there is anything to gather. Cancel safe.
+/// Ends the deterministic part of a run that did not pass. Cancel safe.
 #[boxed(?Send)]
 pub(crate) async fn gather(run: &Run, conclusion: &Conclusion) {
     let crash = run.observer.first_core(conclusion);
@@ -44,8 +46,7 @@ pub(crate) async fn gather(run: &Run, conclusion: &Conclusion) {
     let hang = findings
         .filter(|it| !it.is_remark())
         .find(|it| HANGS.contains(&it.evidence.code));
-    let has_work = crash.is_some() || hang.is_some();
-    if !has_work || !matches!(conclusion.verdict(), Verdict::Failed | Verdict::Unknown) {
+    if !matches!(conclusion.verdict(), Verdict::Failed | Verdict::Unknown) {
         return;
     }
     let _attendance = Conductor::current().and_then(|conductor| {
@@ -59,8 +60,15 @@ pub(crate) async fn gather(run: &Run, conclusion: &Conclusion) {
         let own = crash.as_ref().filter(|(name, _)| name == machine.name());
         visit(run, machine, own.map(|it| it.1), hang.is_some())
     });
-    if tokio::time::timeout(GUEST_TIME, join_all(visits))
-        .await
+    let tested = run.machines().filter(|it| !it.member().config.is_sandbox());
+    let copies = tested.map(|machine| async move {
+        logs::complete(machine, &run.folder.events()).await;
+        collect::copy(machine, run.folder.path()).await;
+    });
+    // Copies come last, because a machine that starts may end another's hang.
+    let visited = tokio::time::timeout(GUEST_TIME, join_all(visits)).await;
+    if visited
+        .and(tokio::time::timeout(GUEST_TIME, join_all(copies)).await)
         .is_err()
     {
         run.note("the machines were too slow, so some files for debugging are missing");

@@ -124,7 +124,7 @@ class Timeline:
 
     def operations(self) -> Events:
         listed = []
-        for path in sorted(self._directory.glob("history*.jsonl")):
+        if (path := self._directory / "history.jsonl").exists():
             for line in path.read_bytes().splitlines():
                 with suppress(*UNREADABLE):
                     value = json.loads(line)

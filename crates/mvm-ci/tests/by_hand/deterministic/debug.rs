@@ -81,6 +81,7 @@ fn a_move_discards_what_the_prompt_did() {
             ("goto(99)", "is not within the run"),
             ("n1.wait_for_qmp_event(lambda _: 0, 0.1)", "no such event"),
             ("now() > 0", "True"),
+            ("goto('failure'); now() > 4", "True"),
         ],
     );
 }
@@ -117,6 +118,7 @@ fn an_episode_of_a_hunt_stops_within_its_faults() {
             ("goto(events('web ended')[0])", "exact so far"),
             ("n1.execute('sleep 3; pidof httpd')", "(1, '')"),
             ("goto('end')", "the end (failed), exact"),
+            ("goto(operations(' ok ')[-1])", "n1: process "),
             ("goto(events('inject faults')[0])", "exact so far"),
             ("n1.execute('sleep 3; pidof httpd')", "(0, "),
             ("n1.crash().revert() or n1.is_up()", "True"),
@@ -157,6 +159,60 @@ fn ctrl_c_keeps_the_copy_that_a_shell_has_changed() {
     pty.see(r"(1.0, '42\n')");
     pty.type_in("exit()\n");
     assert_eq!(pty.end().code, Some(0));
+}
+
+#[test]
+fn a_breakpoint_needs_a_terminal_and_pauses_the_time_limit() {
+    let topology = "script.timeout = \"3s\"\n[machines.n1]\n";
+    let script = "x = 6\nbreakpoint()\nassert False, f'x is {x}'\n";
+    let test = Test::new(&[("topology.toml", topology), ("test.py", script)]);
+    test.expect("test .", 3, "breakpoint() needs a terminal");
+    let mut base = Command::new("setsid");
+    base.current_dir(test.path());
+    let mut pty = Pty::start(base, &[MVM_CI, "test", "."]);
+    pty.see("(Pdb) ");
+    pty.type_in("import time; time.sleep(3); x *= 7\nc\n");
+    pty.see("x is 42");
+    assert_eq!(pty.end().code, Some(1));
+}
+
+#[test]
+fn a_failed_run_has_buffered_lines_and_collected_files() {
+    let topology = r#"[machines.n1]
+collect = ["/tmp/a b*", "/missing"]
+services.fixed.command = ["./fixed"]
+services.linked.command = ["./linked"]
+services.silent.command = ["sleep", "999"]
+"#;
+    let script = r#"n1.succeed("mkdir '/tmp/a bc'; cd /tmp/a?bc; echo 1 >f; ln -s / link; sleep 1")
+for name in "fixed", "linked", "silent":
+    n1.kill(name)
+n1.pause()
+assert False
+"#;
+    let source = "#include <stdio.h>\n#include <unistd.h>\n\
+                  int main() { printf(\"terminal: %d\\n\", isatty(1)); pause(); }";
+    let test = Test::new(&[
+        ("topology.toml", topology),
+        ("test.py", script),
+        ("a.c", source),
+    ]);
+    let mut build = Command::new("sh");
+    build.args(["-c", "cc a.c -o linked && cc -static a.c -o fixed"]);
+    Ran::of(build.current_dir(test.path())).expect(0, "");
+    let ran = test.expect(
+        "test . --deterministic",
+        1,
+        "silent was killed with an empty log",
+    );
+    let folder = test.path().join(ran.expect(1, "/missing").folder());
+    let read = |name| fs::read_to_string(folder.join(name)).unwrap();
+    assert_eq!(
+        ["n1-fixed.log", "n1-linked.log"].map(read),
+        ["terminal: 0\n"; 2]
+    );
+    assert_eq!(read("collected/n1/tmp/a bc/f"), "1\n");
+    assert!(!folder.join("collected/n1/tmp/a bc/link").exists());
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `mvm-agent fault`: carries out one order of [`crate::fault`] in the guest.
 
+pub(super) mod buffered_output;
 mod damage;
 mod data_files;
 mod dump;
@@ -39,6 +40,7 @@ fn carry_out(order: Order) -> io::Result<Answer> {
             }
         }
         Order::SignalEach(processes, signal) => answer.processes = signal::each(&processes, signal),
+        Order::FlushOutput => answer.programs = buffered_output::flush(process::pids()?),
         Order::Fill(file_systems) => answer.types = fill::fill(&file_systems)?,
         Order::Empty(file_systems) => answer.types = fill::empty(&file_systems)?,
         Order::Damage { path, damage, seed } => answer.files = damage::damage(&path, damage, seed)?,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{self as system, Pid, kill_process};
 
+use super::buffered_output;
 use super::process::{self, Status};
 use super::select::select;
 use crate::fault::{ProcessId, Selector, Signal};
@@ -32,6 +33,9 @@ pub(super) fn selected(selector: &Selector, signal: Signal) -> io::Result<Vec<Pr
             break;
         }
         send(&new, Signal::Stop);
+    }
+    if matches!(signal, Signal::Kill) {
+        buffered_output::flush(found.iter().map(|id| id.pid));
     }
     Ok(each(&found, signal))
 }

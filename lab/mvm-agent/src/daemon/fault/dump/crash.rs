@@ -29,6 +29,7 @@ pub(in crate::daemon::fault) fn handle_crash(crash: Crash) -> io::Result<()> {
         let group = groups.lines().last().unwrap_or("/");
         log(&format!("{CRASH_REPORT}{signal} in {group}: {name}"));
     }
+    crate::daemon::fault::buffered_output::flush([pid]);
     let (mut head, lock) = (Vec::new(), File::create(store::LOCK));
     // Some servers stop their workers with SIGQUIT.
     let lock = lock
