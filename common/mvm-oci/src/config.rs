@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
 /// How to run an image. Absent values are empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     /// The start of the command line.
     pub entrypoint: Vec<String>,
@@ -30,7 +30,7 @@ pub struct Config {
 }
 
 /// The health check of an image. `None` stands for the runtime's default.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Healthcheck {
     /// The program and its arguments. A shell command already has the image's shell in front.
     pub command: Vec<String>,

@@ -77,6 +77,7 @@ impl From<RunOptions> for internal::RunOptions {
             seed: options.seed,
             stay: options.stay,
             inspector: None,
+            inputs: mvm_lab_core::inputs::Inputs::None,
             postmortem: true,
             listeners: options
                 .listeners

@@ -6,16 +6,18 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use async_recursion::async_recursion as boxed;
+use mvm_inputs::FileTree;
 use mvm_machine_core::{
     accelerator::{self, Accelerator, Choice},
     arch,
     cache::{Cache, CacheError, ContentKey, Lease},
     container::Root,
+    elf::find_program,
     files::FileError,
     host::{self, HostView, Installer},
     image::{self, BASH, IMAGES, Image, ImageError, TOOLS},
@@ -23,13 +25,25 @@ use mvm_machine_core::{
     pool::Pool,
     snapshot::Unfrozen,
 };
-use mvm_topology::{ImageContents, ImageKind, Member, Topology, TopologyError, bad_upgrade};
+use mvm_topology::{
+    Container, Content, ImageContents, ImageKind, Member, Topology, TopologyError, bad_upgrade,
+};
 
 use crate::{
-    container::images::{self, Freshness},
+    container::{
+        Access, CopyRules, ImageSettings,
+        images::{self, Freshness},
+    },
     host_build::build_missing,
     machine_key::software_key,
+    runs_directory,
 };
+
+/// The name of the clients' machine. No machine of a topology can have it.
+pub(crate) const CLIENTS: &str = "(clients)";
+/// The default folder of runs. Like the folder of this run, it changes with each run, and is never
+/// copied.
+const RUNS: &str = "mvm-ci-runs";
 
 /// The requested accelerator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,7 +99,26 @@ pub enum UnfitError {
 }
 
 /// The container image of each machine image that has one.
-type ContainerImages = BTreeMap<ImageContents, Arc<mvm_oci::Image>>;
+type ContainerImages = BTreeMap<ImageContents, Arc<ImageSettings>>;
+
+/// What an earlier run had from its host, in the place of this host's.
+pub(crate) struct RecordedHost {
+    pub(crate) cache: Cache,
+    pub(crate) kernel: Kernel,
+    /// By the names of [`named_versions`], and [`CLIENTS`].
+    pub(crate) images: BTreeMap<String, (Arc<Image>, Option<Arc<ImageSettings>>)>,
+    pub(crate) mke2fs: ContentKey,
+    pub(crate) access: Arc<BTreeMap<PathBuf, Access>>,
+    pub(crate) clients: FileTree,
+    pub(crate) is_trusted: bool,
+}
+
+impl RecordedHost {
+    /// Returns the image of [`CLIENTS`], which every deterministic run keeps. It also suits probes.
+    pub(crate) fn client_image(&self) -> Option<Image> {
+        Some((*self.images.get(CLIENTS)?.0).clone())
+    }
+}
 
 /// The host's tools and the images that a lab's machines boot.
 pub struct Environment {
@@ -105,12 +138,15 @@ pub struct Environment {
     pub(crate) qemu_options: Vec<String>,
     /// Failed attempts to build a snapshot, which this run does not repeat.
     pub(crate) unfrozen: Unfrozen,
+    pub(crate) recorded: Option<Arc<RecordedHost>>,
+    client_image: OnceLock<(Image, Vec<Lease>)>,
 }
 
 impl Environment {
     /// Returns the folder of the host's boot tokens.
     pub(crate) fn tokens(&self) -> PathBuf {
-        self.cache.root().join("locks")
+        let root = Cache::root_for_user();
+        root.as_deref().unwrap_or(self.cache.root()).join("locks")
     }
 
     /// Inspects the host, and builds or finds the images of a topology's machines. The accelerator
@@ -121,21 +157,35 @@ impl Environment {
         topology: &Topology,
         scratch: &Path,
     ) -> Result<Environment, UnfitError> {
+        Environment::prepare_from(None, options, topology, scratch).await
+    }
+
+    /// Like [`Environment::prepare`], but obtains and builds nothing if there is a recorded host.
+    pub(crate) async fn prepare_from(
+        recorded: Option<Arc<RecordedHost>>,
+        options: &EnvironmentOptions,
+        topology: &Topology,
+        scratch: &Path,
+    ) -> Result<Environment, UnfitError> {
         let members = topology.members()?;
         build_missing(&topology.builds)
             .await
             .map_err(UnfitError::Thread)?;
-        let contents: BTreeSet<_> = members
-            .values()
-            .flat_map(Member::versions)
-            .map(|member| member.image.clone())
-            .collect();
+
         let (kernel_path, boot_timeout) = (options.kernel.clone(), topology.boot_timeout);
-        let run_folder = scratch.to_owned();
+        let (run_folder, host) = (scratch.to_owned(), recorded.clone());
         let preparing = move || -> Result<EnvironmentFiles, UnfitError> {
-            let files = prepare_files(kernel_path, contents, boot_timeout, &run_folder)?;
+            let files = prepare_files(
+                host.as_deref(),
+                kernel_path,
+                &members,
+                boot_timeout,
+                &run_folder,
+            )?;
+            // Recorded upgrades were checked when their programs were at hand.
             members
                 .values()
+                .filter(|_| host.is_none())
                 .try_for_each(|member| files.check_upgrades(member))?;
             Ok(files)
         };
@@ -174,7 +224,56 @@ impl Environment {
             warm: options.warm.clone(),
             qemu_options: options.qemu_options.clone(),
             unfrozen: Unfrozen::default(),
+            recorded,
+            client_image: OnceLock::new(),
         })
+    }
+
+    /// Returns whether the run's inputs may use the host, unlike those of a stranger's pack.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.recorded.as_ref().is_none_or(|host| host.is_trusted)
+    }
+
+    /// Returns the image of [`CLIENTS`], and keeps it in the cache. Blocks.
+    pub(crate) fn client_image(&self) -> Result<Image, ImageError> {
+        let built = self.client_image.get().map(|(image, _)| image.clone());
+        if let Some(image) = built.or_else(|| self.recorded.as_ref()?.client_image()) {
+            return Ok(image);
+        }
+        let image = Image::minimal(&self.kernel)
+            .module("overlay")
+            .build(&self.cache)?;
+        let _ = self
+            .client_image
+            .set((image.clone(), image.leases(&self.cache)));
+        Ok(image)
+    }
+
+    /// Returns the hash of the program that formats disks.
+    pub(crate) fn mke2fs_key(&self) -> ContentKey {
+        let recorded = self.recorded.as_ref().map(|host| host.mke2fs.clone());
+        let key = recorded.or_else(|| self.cache.file_key(&find_program("mke2fs").ok()?).ok());
+        key.unwrap_or_else(|| ContentKey::of("files").finish())
+    }
+
+    /// Returns the rules for the host's files in the run with this folder.
+    pub(crate) fn copy_rules<'a>(
+        &self,
+        run: &Path,
+        containers: impl IntoIterator<Item = &'a Container>,
+    ) -> CopyRules {
+        let mut excluded = runs_directory::parents(run);
+        excluded.extend([run, self.cache.root()].map(Path::to_owned));
+        for mount in containers.into_iter().flat_map(|it| &it.mounts) {
+            if let Content::Host(source) = &mount.content {
+                excluded.push(source.join(RUNS));
+            }
+        }
+        let access = self.recorded.as_ref().map(|host| Arc::clone(&host.access));
+        CopyRules {
+            excluded,
+            access: access.unwrap_or_default(),
+        }
     }
 
     /// Returns the image built from `contents`.
@@ -214,20 +313,15 @@ impl Environment {
     }
 
     /// Returns the container image for `contents`, if any.
-    pub(crate) fn container(&self, contents: &ImageContents) -> Option<&Arc<mvm_oci::Image>> {
+    pub(crate) fn container(&self, contents: &ImageContents) -> Option<&Arc<ImageSettings>> {
         self.containers.get(contents)
     }
 
     /// Returns the digest of each container image, by its name in the topology.
     pub(crate) fn digests(&self) -> BTreeMap<String, String> {
-        let containers = self.containers.iter();
-        containers
-            .filter_map(|(contents, image)| {
-                Some((
-                    contents.container.as_ref()?.image.clone(),
-                    image.digest.clone(),
-                ))
-            })
+        let images = self.containers.values();
+        images
+            .map(|it| (it.name.clone(), it.digest.clone()))
             .collect()
     }
 }
@@ -307,31 +401,66 @@ impl EnvironmentFiles {
     }
 }
 
-/// Finds the cache and QEMU, and obtains the kernel. Blocks.
-pub(crate) fn find_tools(
-    kernel_path: Option<PathBuf>,
-) -> Result<(Cache, host::Qemu, Kernel), UnfitError> {
+/// Returns each version of each machine, with its name among the inputs.
+pub(crate) fn named_versions(members: &BTreeMap<String, Member>) -> Vec<(String, &Member)> {
+    let mut versions = Vec::new();
+    for (name, member) in members {
+        versions.push((name.clone(), member));
+        for (upgrade, later) in member.config.upgrades.iter().zip(&member.upgrades) {
+            versions.push((format!("{name} at version {}", upgrade.version), later));
+        }
+    }
+    versions
+}
+
+/// Finds the user's cache and QEMU. Blocks.
+pub(crate) fn find_qemu() -> Result<(Cache, host::Qemu), UnfitError> {
     let cache = Cache::for_user()?;
     let view = HostView::of_this_host(cache.root().to_owned());
     let qemu = host::find_qemu(&view).map_err(|finding| UnfitError::Host {
         missing: Installer::of_this_user(&view).sentence([&*finding]),
     })?;
+    Ok((cache, qemu))
+}
+
+/// Finds the cache and QEMU, and obtains the kernel. Blocks.
+pub(crate) fn find_tools(
+    recorded: Option<&RecordedHost>,
+    kernel_path: Option<PathBuf>,
+) -> Result<(Cache, host::Qemu, Kernel), UnfitError> {
+    let (cache, qemu) = find_qemu()?;
+    if let Some(host) = recorded {
+        return Ok((host.cache.clone(), qemu, host.kernel.clone()));
+    }
     let source = kernel_path.map_or(KernelSource::Distribution, KernelSource::Path);
     let kernel = Kernel::obtain(&cache, &source)?;
     Ok((cache, qemu, kernel))
 }
 
 fn prepare_files(
+    recorded: Option<&RecordedHost>,
     kernel_path: Option<PathBuf>,
-    contents: BTreeSet<ImageContents>,
+    members: &BTreeMap<String, Member>,
     boot_timeout: Duration,
     run_folder: &Path,
 ) -> Result<EnvironmentFiles, UnfitError> {
-    let (cache, qemu, kernel) = find_tools(kernel_path)?;
+    let (cache, qemu, kernel) = find_tools(recorded, kernel_path)?;
     let (mut images, mut containers, mut leases) =
         (BTreeMap::new(), ContainerImages::new(), Vec::new());
     let mut resolved = ContainerRoots::new();
-    for contents in contents {
+    for (name, member) in named_versions(members) {
+        let contents = member.image.clone();
+        if let Some(host) = recorded {
+            let kept = host.images.get(&name).cloned();
+            let kept = kept.filter(|(_, it)| it.is_some() == contents.container.is_some());
+            let missing = || io::Error::other(format!("the image of {name} was not recorded"));
+            let (image, container) = kept.ok_or_else(missing).map_err(UnfitError::Thread)?;
+            containers.extend(container.map(|it| (contents.clone(), it)));
+            images.insert(contents.clone(), image);
+        }
+        if images.contains_key(&contents) {
+            continue;
+        }
         let image = Arc::new(build(
             &cache,
             &kernel,
@@ -424,7 +553,7 @@ fn build_each(
 }
 
 /// Container images by name. Each is resolved once, so that all machines of a run get the same.
-type ContainerRoots = BTreeMap<String, (Arc<mvm_oci::Image>, Root)>;
+type ContainerRoots = BTreeMap<String, (Arc<ImageSettings>, Root)>;
 
 fn build(
     cache: &Cache,
@@ -440,6 +569,11 @@ fn build(
                 let obtained = images::obtain(cache, container, Freshness::Cached, run_folder);
                 let (image, root) =
                     obtained.map_err(|error| UnfitError::Thread(io::Error::other(error)))?;
+                let image = ImageSettings {
+                    name: container.image.clone(),
+                    digest: image.digest,
+                    config: image.config,
+                };
                 resolved.insert(container.image.clone(), (Arc::new(image), root));
             }
             let image = Image::container(kernel, &resolved[&container.image].1);

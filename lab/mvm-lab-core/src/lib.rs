@@ -30,6 +30,7 @@ pub mod cluster_cache;
 pub mod durations;
 pub mod event;
 pub mod host_build;
+pub mod inputs;
 pub mod interrupts;
 pub mod observe;
 pub mod operation;

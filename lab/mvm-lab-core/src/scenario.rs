@@ -1,6 +1,12 @@
 //! A scenario: a topology and steps on it, each reported with its name and duration.
 
-use std::{borrow::Cow, future::Future, pin::Pin, sync::Arc};
+use std::{
+    borrow::Cow,
+    future::Future,
+    path::{Path, PathBuf},
+    pin::Pin,
+    sync::Arc,
+};
 
 use mvm_clock::Instant;
 use mvm_machine_core::cache::ContentKey;
@@ -12,6 +18,7 @@ use crate::{
     control::Control,
     event::{Event, Recorder, StepOutcome, milliseconds},
     formation::ClusterFormation,
+    inputs::RunInputs,
     lab::Lab,
     machine::{Machine, MachineError},
     network::Network,
@@ -72,6 +79,7 @@ pub struct Run {
     pub formed: Arc<ClusterFormation>,
     /// Present only in a deterministic run.
     pub(crate) tracker: Option<ReplayTracker>,
+    pub(crate) inputs: Arc<RunInputs>,
 }
 
 impl Run {
@@ -99,6 +107,17 @@ impl Run {
         if let Some(tracker) = &self.tracker {
             tracker.note(name, hash);
         }
+    }
+
+    /// Makes a file or directory of the host an input of the run, and returns the path at which to
+    /// read it. With recorded inputs, that is the kept one's.
+    pub fn host_file(&self, path: &Path) -> PathBuf {
+        self.inputs.host_file(path)
+    }
+
+    /// Returns whether the run's inputs may use the host, unlike those of a stranger's pack.
+    pub fn is_trusted(&self) -> bool {
+        self.lab.common.environment.is_trusted()
     }
 
     /// Returns the properties that the run's programs report.

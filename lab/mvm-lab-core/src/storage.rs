@@ -17,8 +17,20 @@ pub const CHECKPOINTS: Shelf = Shelf {
     name: "checkpoints",
     unused_max: Some(Duration::from_secs(14 * 24 * 3600)),
 };
+/// The shelf of private caches, each with the recorded images of a run and their snapshots.
+pub(crate) const RECORDED: Shelf = Shelf {
+    name: "recorded",
+    ..CHECKPOINTS
+};
 /// The shelves whose entries can be rebuilt without network access.
-const SHELVES: [Shelf; 5] = [IMAGES, GIVEN_KERNELS, DATA_DISKS, SNAPSHOTS, CHECKPOINTS];
+const SHELVES: [Shelf; 6] = [
+    RECORDED,
+    IMAGES,
+    GIVEN_KERNELS,
+    DATA_DISKS,
+    SNAPSHOTS,
+    CHECKPOINTS,
+];
 /// The variable that overrides the size limit, in GiB.
 const SIZE_LIMIT_VARIABLE: &str = "MVM_CI_CACHE_GIB";
 

@@ -35,7 +35,7 @@ pub const DATA_DISKS: Shelf = Shelf {
     unused_max: Some(Duration::from_secs(14 * 24 * 3600)),
 };
 const FIXED_UUID: &str = "6d766d2d-6369-4000-8000-000000000001";
-const TEMPLATE_NAME: &str = "ext4.img";
+pub(crate) const TEMPLATE_NAME: &str = "ext4.img";
 /// The serial number by which a guest finds its private disk.
 const DATA_SERIAL: &str = "data";
 /// What QEMU calls that disk.
@@ -135,15 +135,7 @@ impl DataDisk {
         name: &str,
         bytes: u64,
     ) -> Result<(DataDisk, Lease), DataDiskError> {
-        let is_fixed = server.is_stepped();
-        let kind = match is_fixed {
-            true => "fixed ext4 template 1",
-            false => "ext4 template 1",
-        };
-        let key = ContentKey::of(kind).number(bytes).finish();
-        let lease = cache.lease_entry::<DataDiskError>(DATA_DISKS, &key, |place| {
-            format(&place.join(TEMPLATE_NAME), bytes, is_fixed)
-        })?;
+        let lease = template(cache, bytes, server.is_stepped())?;
         let template = Layer::raw(&lease.path().join(TEMPLATE_NAME))?;
         let chain = Chain::new(bytes, vec![template])?;
         let disk = DataDisk::over(server, folder, name, chain)?;
@@ -292,6 +284,21 @@ fn place(path: &Path) -> (&Path, String) {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let folder = path.parent().filter(|folder| *folder != Path::new(""));
     (folder.unwrap_or(Path::new(".")), name.into_owned())
+}
+
+/// Finds or formats the empty file system of a size.
+pub(crate) fn template(cache: &Cache, bytes: u64, is_fixed: bool) -> Result<Lease, DataDiskError> {
+    cache.lease_entry(DATA_DISKS, &template_key(bytes, is_fixed), |place| {
+        format(&place.join(TEMPLATE_NAME), bytes, is_fixed)
+    })
+}
+
+pub(crate) fn template_key(bytes: u64, is_fixed: bool) -> ContentKey {
+    let kind = match is_fixed {
+        true => "fixed ext4 template 1",
+        false => "ext4 template 1",
+    };
+    ContentKey::of(kind).number(bytes).finish()
 }
 
 /// With `is_fixed`, the same mke2fs writes the same bytes each time.

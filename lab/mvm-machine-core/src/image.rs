@@ -180,7 +180,7 @@ pub struct Image {
     pub shared: Option<PathBuf>,
     /// The read-only disk with a root of its own: Debian with systemd, or a container image.
     pub root: Option<PathBuf>,
-    root_key: Option<(Shelf, ContentKey)>,
+    pub(crate) root_key: Option<(Shelf, ContentKey)>,
     /// Changes with anything in the image.
     pub key: ContentKey,
 }

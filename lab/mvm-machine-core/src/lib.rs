@@ -37,6 +37,7 @@ pub mod machine;
 pub mod pool;
 pub mod process;
 pub mod qmp;
+pub mod recorded;
 pub mod snapshot;
 pub mod stepping;
 

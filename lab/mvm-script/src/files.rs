@@ -42,7 +42,7 @@ impl ScriptSession<'_> {
         target: &str,
     ) -> RequestResult {
         let inner = self.ensure_up(machine).await?;
-        let source = Path::new(source);
+        let source = &*self.run.host_file(Path::new(source));
         let found = on_host(tokio::fs::metadata(source)).await;
         let is_folder = found.map_err(|error| unreadable(source, &error))?.is_dir();
         let target = resolve_target(inner, source, target).await?;

@@ -148,5 +148,6 @@ async fn probe(cache: &Cache, view: &HostView) -> Option<accelerator::Choice> {
 
 async fn probe_determinism(cache: &Cache, view: &HostView) -> Option<Probed> {
     let (qemu, kernel) = (host::find_qemu(view).ok()?, Kernel::cached(cache)?);
-    Some(stepping::probe::probe(cache, &qemu.path, &kernel).await)
+    let image = || Image::minimal(&kernel).build(cache);
+    Some(stepping::probe::probe(cache, &qemu.path, &image).await)
 }

@@ -6,6 +6,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use mvm_inputs::INPUTS;
 use mvm_lab_core::{
     container::images::{self, Freshness, Image, Source},
     environment::{ReadyImage, build_images},
@@ -89,6 +90,10 @@ fn list(cache: &Cache, arguments: &ImageListArgs) -> CommandResult<ExitCode> {
         }
     }
     if !arguments.json {
+        let kept: u64 = cache.entries(&[INPUTS]).iter().map(|it| it.bytes).sum();
+        if kept > 0 {
+            writeln!(output, "{:.1} MiB of runs' kept inputs", mebibytes(kept))?;
+        }
         let (bounded, others): (Vec<&Entry>, Vec<&Entry>) =
             entries.iter().partition(|entry| storage::is_bounded(entry));
         let bytes = |entries: Vec<&Entry>| mebibytes(entries.iter().map(|entry| entry.bytes).sum());
@@ -112,7 +117,13 @@ fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> CommandResult<ExitCode> {
     let bytes_max = arguments
         .keep
         .map_or_else(storage::bytes_max, |gib| u64::from(gib) << 30);
-    print_freed(storage::shrink(cache, bytes_max))
+    let mut freed = storage::shrink(cache, bytes_max);
+    if arguments.keep == Some(0) {
+        let inputs = cache.shrink(&[INPUTS], 0);
+        freed.entries += inputs.entries;
+        freed.bytes += inputs.bytes;
+    }
+    print_freed(freed)
 }
 
 async fn pull(arguments: PullArgs) -> CommandResult<ExitCode> {

@@ -54,7 +54,7 @@ impl Sandbox {
         let packing = mvm_clock::blocking(move || {
             container::archive(
                 &Content::Host(source.clone()),
-                &[],
+                &container::CopyRules::default(),
                 u64::MAX,
                 None,
                 io::BufWriter::new(file),

@@ -41,13 +41,13 @@ pub(super) fn cluster_key(
             .as_ref()
             .zip(environment.container(&member.image))
         {
-            let (left_out, bytes_max) = (
-                common.left_out_of(container),
+            let (rules, bytes_max) = (
+                common.copy_rules(container),
                 member.data_disk_bytes().unwrap_or_default(),
             );
             key = key
                 .text(&image.digest)
-                .key(&content_key(cache, container, &left_out, bytes_max)?);
+                .key(&content_key(cache, container, &rules, bytes_max)?);
         }
     }
     if let Some(script) = script {

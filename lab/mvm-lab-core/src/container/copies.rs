@@ -1,10 +1,12 @@
 //! Archives the host files that are copied into a container, and hashes them for the cache.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File, Metadata},
     io::{self, Read as _, Write},
     os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,24 +17,60 @@ use mvm_machine_core::{
 };
 use mvm_text::quoted;
 use mvm_topology::{Container, Content};
+use serde::{Deserialize, Serialize};
 use tar::{Builder, EntryType, Header};
 
 /// The minimum space that a file or folder occupies on the private disk.
 const BLOCK_BYTES: u64 = 4096;
 
-/// A file, folder or link of the host.
-pub(super) struct HostFile {
-    pub(super) path: PathBuf,
-    /// Its path in the archive.
-    pub(super) name: PathBuf,
-    pub(super) metadata: Metadata,
+/// The differences between the host's files and their copies.
+#[derive(Default)]
+pub struct CopyRules {
+    /// The folders that are left out.
+    pub(crate) excluded: Vec<PathBuf>,
+    /// The original owners and modes of recorded files, which a user cannot restore on the host.
+    pub(crate) access: Arc<BTreeMap<PathBuf, Access>>,
 }
 
-/// Writes a tar archive of a mount's content, skipping the folders in `excluded`. `time`, if set,
-/// replaces all modification times.
+/// The mode of a file, and the ids of its user and group.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Access {
+    pub(crate) mode: u32,
+    pub(crate) owner: (u32, u32),
+}
+
+impl Access {
+    pub(crate) fn of(metadata: &Metadata) -> Access {
+        Access {
+            mode: metadata.mode(),
+            owner: (metadata.uid(), metadata.gid()),
+        }
+    }
+}
+
+impl CopyRules {
+    pub(super) fn access(&self, path: &Path, metadata: &Metadata) -> Access {
+        self.access
+            .get(path)
+            .map_or(Access::of(metadata), |recorded| Access {
+                mode: metadata.mode() & !0o7777 | recorded.mode & 0o7777,
+                ..*recorded
+            })
+    }
+}
+
+/// A file, folder or link of the host.
+pub(crate) struct HostFile {
+    pub(crate) path: PathBuf,
+    /// Its path in the archive.
+    pub(super) name: PathBuf,
+    pub(crate) metadata: Metadata,
+}
+
+/// Writes a tar archive of a mount's content. `time`, if set, replaces all modification times.
 pub fn archive(
     content: &Content,
-    excluded: &[PathBuf],
+    rules: &CopyRules,
     bytes_max: u64,
     time: Option<Duration>,
     output: impl Write,
@@ -44,8 +82,9 @@ pub fn archive(
     header.set_gid(0);
     match content {
         Content::Host(source) => {
-            for file in list(source, excluded, bytes_max)? {
-                append(&mut archive, &file, time).map_err(|error| with_path(&file.path, &error))?;
+            for file in list(source, rules, bytes_max)? {
+                append(&mut archive, &file, rules, time)
+                    .map_err(|error| with_path(&file.path, &error))?;
             }
         }
         Content::Text { text, mode, .. } => {
@@ -69,10 +108,15 @@ fn append(
         name,
         metadata,
     }: &HostFile,
+    rules: &CopyRules,
     time: Option<Duration>,
 ) -> io::Result<()> {
     let mut header = Header::new_gnu();
     header.set_metadata(metadata);
+    let Access { mode, owner } = rules.access(path, metadata);
+    header.set_mode(mode);
+    header.set_uid(owner.0.into());
+    header.set_gid(owner.1.into());
     if let Some(time) = time {
         header.set_mtime(time.as_secs());
     }
@@ -89,14 +133,11 @@ fn append(
 
 /// Lists `source` recursively, parents first. Follows no symlink except `source` itself, and skips
 /// sockets, pipes and devices.
-pub(super) fn list(
-    source: &Path,
-    excluded: &[PathBuf],
-    bytes_max: u64,
-) -> io::Result<Vec<HostFile>> {
+pub(crate) fn list(source: &Path, rules: &CopyRules, bytes_max: u64) -> io::Result<Vec<HostFile>> {
     let identity = |metadata: &Metadata| (metadata.dev(), metadata.ino());
     let excluded = Vec::from_iter(
-        excluded
+        rules
+            .excluded
             .iter()
             .filter_map(|folder| Some(identity(&folder.metadata().ok()?))),
     );
@@ -151,7 +192,7 @@ fn children(folder: &HostFile) -> io::Result<Vec<HostFile>> {
 pub(crate) fn content_key(
     cache: &Cache,
     container: &Container,
-    excluded: &[PathBuf],
+    rules: &CopyRules,
     bytes_max: u64,
 ) -> Result<ContentKey, FileError> {
     let mut key = ContentKey::of("copies");
@@ -164,13 +205,14 @@ pub(crate) fn content_key(
             path,
             name,
             metadata,
-        } in list(source, excluded, bytes_max).unwrap_or_default()
+        } in list(source, rules, bytes_max).unwrap_or_default()
         {
+            let Access { mode, owner } = rules.access(&path, &metadata);
             key = key
                 .bytes(name.as_os_str().as_bytes())
-                .number(metadata.mode().into())
-                .number(metadata.uid().into())
-                .number(metadata.gid().into());
+                .number(mode.into())
+                .number(owner.0.into())
+                .number(owner.1.into());
             key = if metadata.is_file() {
                 key.key(&cache.file_key(&path)?)
             } else {

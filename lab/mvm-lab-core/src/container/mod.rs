@@ -14,8 +14,17 @@ use mvm_agent::{
     container::{AGENT, EXEC, MODE, RUN},
 };
 
-pub use self::copies::archive;
-pub(crate) use self::copies::content_key;
+pub(crate) use self::copies::{Access, content_key, list};
+pub use self::copies::{CopyRules, archive};
+
+/// What a run needs of a container image, besides its root.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub(crate) struct ImageSettings {
+    /// Its name in the topology.
+    pub(crate) name: String,
+    pub(crate) digest: String,
+    pub(crate) config: mvm_oci::Config,
+}
 
 /// Returns the shell command that runs the entrypoint on the shell's standard streams. With a
 /// terminal, the entrypoint replaces the shell.

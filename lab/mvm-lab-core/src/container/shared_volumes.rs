@@ -9,14 +9,14 @@ use std::{
 use mvm_share::SharedVolumes;
 use mvm_topology::{Container, Content, Member};
 
-use super::copies::{list, with_path};
+use super::copies::{CopyRules, list, with_path};
 
 /// Creates the volumes in `folder`, unless no machine shares any. They are as large as the private
 /// disks of their machines together. Blocks.
 pub(crate) fn create(
     members: &[&Member],
     folder: &Path,
-    excluded: impl Fn(&Container) -> Vec<PathBuf>,
+    rules: impl Fn(&Container) -> CopyRules,
 ) -> io::Result<Option<SharedVolumes>> {
     let mut users =
         Vec::from_iter(members.iter().filter_map(|member| {
@@ -47,11 +47,19 @@ pub(crate) fn create(
             match &mount.content {
                 Content::Volume { .. } => volumes.add_volume(name)?,
                 Content::Host(source) => {
-                    for file in list(source, &excluded(container), bytes_max)? {
+                    let rules = rules(container);
+                    for file in list(source, &rules, bytes_max)? {
+                        let access = rules.access(&file.path, &file.metadata);
                         let mut path = PathBuf::from(name);
                         path.extend(file.name.iter().skip(1));
                         volumes
-                            .import(&path, &file.path, &file.metadata, time)
+                            .import(
+                                &path,
+                                &file.path,
+                                &file.metadata,
+                                (access.mode, access.owner),
+                                time,
+                            )
                             .map_err(|error| with_path(&file.path, &error))?;
                     }
                 }

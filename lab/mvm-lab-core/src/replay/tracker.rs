@@ -9,14 +9,14 @@ use std::{
     time::Duration,
 };
 
+use mvm_inputs::{Entry, FileTree};
 use mvm_machine_core::{
     cache::{Cache, ContentKey},
-    elf::find_program,
     files::FileError,
     image::Image,
     stepping::{Conductor, Trace},
 };
-use mvm_topology::{GuestContent, Member, Topology};
+use mvm_topology::{GuestContent, Topology};
 use mvm_verdict::{Code, Conclusion, Verdict};
 use parking_lot::Mutex;
 
@@ -26,8 +26,9 @@ use super::{
     trace::{STEPS, StepLog, format_virtual_time},
 };
 use crate::{
+    client_setup::{ClientSetup, VARIABLES},
     container::content_key,
-    environment::Environment,
+    environment::{Environment, named_versions},
     event::{Event, Recorder},
     failure::{Failure, Outcome},
     machine::Common,
@@ -52,6 +53,7 @@ struct TrackerState {
     /// The inputs that differ from the original's.
     changed: Vec<String>,
     files: Vec<PathBuf>,
+    client_files: FileTree,
     folder: PathBuf,
     recorder: Recorder,
 }
@@ -104,6 +106,7 @@ impl ReplayTracker {
                 path: plan.path,
                 applied_ns: Vec::new(),
                 resumed: false,
+                client_setup: None,
                 inputs: BTreeMap::new(),
                 machines: BTreeMap::new(),
                 end: None,
@@ -116,6 +119,7 @@ impl ReplayTracker {
             original: plan.original.map(|original| original.record),
             changed: Vec::new(),
             files: plan.files,
+            client_files: FileTree::new(),
             folder: folder.path().to_owned(),
             recorder: recorder.clone(),
         }));
@@ -151,6 +155,44 @@ impl ReplayTracker {
         state.record.inputs.insert(name, hash);
     }
 
+    /// Records how the client program starts.
+    pub(crate) fn note_client_setup(&self, setup: &ClientSetup) {
+        for name in VARIABLES {
+            let value = setup.variables.get(name).into_iter();
+            let hash = value.fold(ContentKey::of("variable"), |key, value| key.text(value));
+            self.note(format!("the variable {name}"), &hash.finish());
+        }
+        let words = setup.command.iter().map(String::as_bytes);
+        let paths = words.chain([setup.directory.as_os_str().as_encoded_bytes()]);
+        let hash = paths.fold(ContentKey::of("paths"), |key, word| key.bytes(word));
+        let name = "the path of the client or of its folder".to_owned();
+        self.note(name, &hash.finish());
+        self.state.lock().record.client_setup = Some(setup.clone());
+    }
+
+    /// Records what clients found at `path`.
+    pub(crate) fn note_client_file(&self, path: PathBuf, entry: Entry) {
+        let shown = path.display();
+        if let Some(blob) = entry.blob() {
+            self.note(format!("the file {shown}"), blob.key());
+        } else if let Entry::Listing(names) = &entry {
+            let names = names.keys().map(String::as_bytes);
+            let hash = names.fold(ContentKey::of("names"), |key, name| key.bytes(name));
+            self.note(format!("the list of files in {shown}"), &hash.finish());
+        }
+        let state = &mut *self.state.lock();
+        if let (Entry::Directory, Some(setup)) = (&entry, &mut state.record.client_setup) {
+            setup.visited.insert(path.clone());
+        }
+        state.client_files.insert(path, entry);
+    }
+
+    /// Returns all that clients have seen. A run that resumes a saved state has served the earlier
+    /// requests again, from the tape.
+    pub(crate) fn client_files(&self) -> FileTree {
+        self.state.lock().client_files.clone()
+    }
+
     /// Records QEMU, the kernel, the images, this program and the test's files.
     pub(crate) async fn note_environment(
         &self,
@@ -164,8 +206,8 @@ impl ReplayTracker {
                 vec![environment.kernel.elf().to_owned()],
             ),
             ("mvm-ci".to_owned(), Vec::from_iter(std::env::current_exe())),
-            ("mke2fs".to_owned(), Vec::from_iter(find_program("mke2fs"))),
         ];
+        self.note("mke2fs".to_owned(), &environment.mke2fs_key());
         for file in std::mem::take(&mut self.state.lock().files) {
             let name = file.file_name().unwrap_or_default().to_string_lossy();
             let name = format!("the file {name}");
@@ -207,13 +249,13 @@ impl ReplayTracker {
             let variables = serde_json::to_string(&variables).expect("strings serialize");
             let hash = ContentKey::of("variables").text(&variables).finish();
             self.note(format!("the environment of {name}"), &hash);
-            let (cache, left_out) = (
+            let (cache, rules) = (
                 common.environment.cache.clone(),
-                common.left_out_of(&container),
+                common.copy_rules(&container),
             );
             let bytes_max = member.data_disk_bytes().unwrap_or_default();
             let hash =
-                mvm_clock::blocking(move || content_key(&cache, &container, &left_out, bytes_max));
+                mvm_clock::blocking(move || content_key(&cache, &container, &rules, bytes_max));
             let hash = hash.await.map_err(|error| Failure::trouble(&error))?;
             let hash = hash.map_err(|error| Failure::trouble(&error))?;
             self.note(format!("a bind mount of {name}"), &hash);
@@ -398,18 +440,6 @@ fn failure_summary(message: String) -> String {
         .unwrap_or_default()
         .split_whitespace();
     Vec::from_iter(words.filter(|word| !word.contains('/'))).join(" ")
-}
-
-/// Returns each version of each machine, with its name among the inputs.
-fn named_versions(members: &BTreeMap<String, Member>) -> Vec<(String, &Member)> {
-    let mut versions = Vec::new();
-    for (name, member) in members {
-        versions.push((name.clone(), member));
-        for (upgrade, later) in member.config.upgrades.iter().zip(&member.upgrades) {
-            versions.push((format!("{name} at version {}", upgrade.version), later));
-        }
-    }
-    versions
 }
 
 pub(crate) fn files_of(image: &Image) -> Vec<PathBuf> {

@@ -16,7 +16,7 @@ use mvm_clock::Instant;
 use mvm_machine_core::stepping::Conductor;
 use mvm_text::quoted;
 use mvm_topology::Topology;
-use mvm_verdict::{Code, Conclusion};
+use mvm_verdict::{Code, Conclusion, Verdict};
 
 use crate::{
     background::BackgroundTasks,
@@ -27,6 +27,7 @@ use crate::{
         milliseconds,
     },
     formation::ClusterFormation,
+    inputs::{Inputs, RunInputs},
     interrupts::{Interrupt, Interrupts},
     lab::{Lab, StartBy},
     observe::RunObserver,
@@ -68,6 +69,8 @@ pub struct RunOptions {
     pub lines: Option<LineListener>,
     /// Gets the machines of a replay where it stops or ends.
     pub inspector: Option<Arc<dyn Inspector>>,
+    /// The source of the files, the kernel and the images.
+    pub inputs: Inputs,
     /// Whether a run that did not pass gathers cores and stacks, unless it has an inspector.
     pub postmortem: bool,
 }
@@ -88,6 +91,7 @@ impl RunOptions {
             listeners: Vec::new(),
             lines: None,
             inspector: None,
+            inputs: Inputs::None,
             postmortem: true,
         }
     }
@@ -191,6 +195,7 @@ struct ActiveRun {
     folder: RunFolder,
     recorder: Recorder,
     tracker: Option<ReplayTracker>,
+    inputs: Arc<RunInputs>,
 }
 
 impl ActiveRun {
@@ -205,6 +210,9 @@ impl ActiveRun {
             None => Seed::of_environment()?,
         };
         let folder = RunFolder::create(&options.runs, scenario)?;
+        let inputs = RunInputs::new(options.inputs.clone(), folder.path());
+        let path = folder.path().join(mvm_inputs::INDEX);
+        let inputs = Arc::new(inputs.map_err(|source| RunFolderError { path, source })?);
         for word in &mut options.command {
             if *word == OWN_FOLDER {
                 *word = folder.path().to_string_lossy().into_owned();
@@ -242,6 +250,7 @@ impl ActiveRun {
         let tracker = plan.map(|plan| ReplayTracker::begin(plan, seed, &folder, &recorder));
         Ok(ActiveRun {
             tracker: tracker.transpose()?,
+            inputs,
             started,
             scenario: scenario.to_owned(),
             options,
@@ -319,8 +328,10 @@ impl ActiveRun {
         preparation: Option<&'a Preparation>,
     ) -> Outcome<(Run, Option<&'a Preparation>)> {
         let options = &self.options;
+        let host = options.inputs.recorded_host();
         let environment =
-            Environment::prepare(&options.environment, topology, self.folder.path()).await;
+            Environment::prepare_from(host, &options.environment, topology, self.folder.path())
+                .await;
         let environment =
             environment.map_err(|error| Failure::new(Code::HostUnfit, error.to_string()))?;
         self.recorder.record(Event::Environment {
@@ -331,13 +342,21 @@ impl ActiveRun {
         self.folder
             .write_digests(&environment.digests())
             .map_err(|error| Failure::trouble(&error))?;
+        let environment = Arc::new(environment);
+        let (shared, members) = (
+            Arc::clone(&environment),
+            topology.members().unwrap_or_default(),
+        );
+        self.with_inputs(move |inputs| inputs.begin(&shared, &members))
+            .await;
         if let Some(tracker) = &self.tracker {
             tracker.note_environment(&environment, topology).await?;
         }
         let factory = RunFactory {
             tracker: self.tracker.as_ref(),
             scenario: &self.scenario,
-            environment: Arc::new(environment),
+            environment,
+            inputs: &self.inputs,
             start: options.start,
             capture: options.capture,
             seed: self.seed,
@@ -357,6 +376,21 @@ impl ActiveRun {
                 (run, preparation)
             }
         })
+    }
+
+    /// Runs work that blocks, and records its warning. It has no effect on a deterministic run.
+    async fn with_inputs(&self, work: impl FnOnce(&RunInputs) -> Option<String> + Send + 'static) {
+        let inputs = Arc::clone(&self.inputs);
+        let warning = if mvm_clock::is_simulated() {
+            work(&inputs)
+        } else {
+            mvm_clock::blocking(move || work(&inputs))
+                .await
+                .unwrap_or_default()
+        };
+        if let Some(text) = warning {
+            self.recorder.record(Event::Warning { text });
+        }
     }
 
     /// Keeps the machines running if the options require it, then ends them and writes the verdict.
@@ -397,6 +431,14 @@ impl ActiveRun {
                     _ = interrupts.next() => is_over = true,
                 }
                 gathering = began.elapsed();
+            }
+            if matches!(conclusion.verdict(), Verdict::Failed | Verdict::Unknown)
+                && !conductor.as_ref().is_some_and(Conductor::is_void)
+            {
+                let common = Arc::clone(&run.lab.common);
+                let clients = self.tracker.as_ref().map(ReplayTracker::client_files);
+                self.with_inputs(move |it| it.keep(&common.environment, &common.members, clients))
+                    .await;
             }
             if is_over {
                 // Its machines end at once.
@@ -495,6 +537,7 @@ pub(crate) struct RunFactory<'a> {
     pub(crate) folder: &'a RunFolder,
     pub(crate) recorder: &'a Recorder,
     tracker: Option<&'a ReplayTracker>,
+    inputs: &'a Arc<RunInputs>,
 }
 
 impl RunFactory<'_> {
@@ -533,6 +576,7 @@ impl RunFactory<'_> {
             background: Arc::new(background),
             formed: Arc::new(ClusterFormation::new(self.scenario)),
             tracker: self.tracker.cloned(),
+            inputs: Arc::clone(self.inputs),
         })
     }
 }

@@ -5,7 +5,6 @@
 //! host.
 
 use std::{
-    ffi::OsString,
     path::Path,
     sync::{
         Arc,
@@ -20,67 +19,75 @@ use mvm_agent::{
     protocol::SHARED_FOLDER,
     sdk::{DIRECTORY, LIBRARY},
 };
+use mvm_inputs::Store;
 use mvm_machine_core::{
     accelerator::Accelerator,
-    cache::{ContentKey, Lease},
+    cache::Cache,
     console::Console,
-    image::Image,
     machine::{Booting, MachineSpec, Memory, Running},
     snapshot::Snapshot,
 };
-use mvm_share::{HostInputs, View};
+use mvm_share::{HostFiles, HostView, OWN_PROGRAM, View, ViewSources};
+use mvm_text::quoted;
+use mvm_topology::{ClientPlan, ClientSection};
+use mvm_verdict::{Code, Evidence};
 use tokio::task::JoinSet;
 
 use crate::{
+    client_setup::ClientSetup,
+    environment::CLIENTS as NAME,
     event::Event,
     lab::StartBy,
     machine::{ClientPort, Machine},
     replay::{ReplayTracker, files_of},
     reseeding::on_each_seed,
+    runs_directory,
     scenario::{Failure, Outcome, Run},
 };
 
-/// No machine of a topology can have this name.
-const NAME: &str = "(clients)";
 /// The host allocates only the pages that the clients touch.
 const MEMORY_MIB: u32 = 2048;
 /// The directory that clients are chrooted into.
 const ROOT: &str = "/clients";
 /// The first forwarded port, below the kernel's ephemeral range.
 const FIRST_PORT: u16 = 20_000;
-/// The host variables that clients inherit, which locate interpreters and libraries.
-const VARIABLES: [&str; 12] = [
-    "CLASSPATH",
-    "GEM_HOME",
-    "GEM_PATH",
-    "HOME",
-    "JAVA_HOME",
-    "LD_LIBRARY_PATH",
-    "NODE_PATH",
-    "PATH",
-    "PERL5LIB",
-    "PYTHONHOME",
-    "PYTHONPATH",
-    "VIRTUAL_ENV",
-];
 
 /// A running machine for workload clients. Dropping it kills the machine.
 pub struct ClientMachine {
     _serving: JoinSet<()>,
     running: Running,
-    _leases: Vec<Lease>,
+
     next_port: AtomicU16,
-    tracker: ReplayTracker,
+    setup: ClientSetup,
 }
 
 impl ClientMachine {
-    /// Starts the machine, or returns `None` if the run is not deterministic.
+    /// Starts the machine, or returns `None` if the run is not deterministic. `own_program` has
+    /// the built-in clients, and `earlier` is from the run that this one repeats or branches from.
     #[boxed]
-    pub async fn start(run: &Run) -> Outcome<Option<ClientMachine>> {
+    pub async fn start(
+        run: &Run,
+        section: &ClientSection,
+        own_program: &Path,
+        earlier: Option<&ClientSetup>,
+    ) -> Outcome<Option<ClientMachine>> {
         let Some(tracker) = run.tracker.clone() else {
             return Ok(None);
         };
-        let started = ClientMachine::start_for(run, tracker).await;
+        let recorded = run.inputs.recorded_client_files();
+        let (setup, mut host) = choose_setup(section, earlier, recorded.is_some());
+        let is_built_in = matches!(section.client, ClientPlan::BuiltIn(_));
+        if !is_built_in {
+            tracker.note_client_setup(&setup);
+        }
+        let folder = run.folder.path().canonicalize();
+        host.unlisted = runs_directory::parents(&folder.unwrap_or_default());
+        let sources = ViewSources {
+            own_program: is_built_in.then(|| own_program.to_owned()),
+            recorded: recorded.cloned().unwrap_or_default(),
+            host: (recorded.is_none() || run.is_trusted()).then_some(host),
+        };
+        let started = ClientMachine::start_for(run, tracker, setup, sources).await;
         started.map(Some).map_err(|error| {
             let error =
                 std::io::Error::other(format!("could not start the clients' machine: {error}"));
@@ -91,14 +98,15 @@ impl ClientMachine {
     async fn start_for(
         run: &Run,
         tracker: ReplayTracker,
+        setup: ClientSetup,
+        sources: ViewSources,
     ) -> Result<ClientMachine, Box<dyn std::error::Error + Send + Sync>> {
         let common = &run.lab.common;
         let (environment, timeout) = (&common.environment, common.boot_timeout);
-        let (cache, kernel) = (environment.cache.clone(), Arc::clone(&environment.kernel));
-        let image =
-            mvm_clock::blocking(move || Image::minimal(&kernel).module("overlay").build(&cache));
+        let builder = Arc::clone(environment);
+        let image = mvm_clock::blocking(move || builder.client_image());
         let (image, cache) = (Arc::new(image.await??), &environment.cache);
-        let leases = image.leases(cache);
+
         let input = (format!("the image of {NAME}"), files_of(&image));
         tracker.note_files(cache, vec![input]).await?;
         let log = run.folder.path().join("client-machine.log");
@@ -141,10 +149,20 @@ impl ClientMachine {
         agent.set_clock().await?;
         let mut serving = JoinSet::new();
         let (share, recorder) = (running.share_stream(), run.recorder.clone());
-        let observer = tracker.clone();
-        let inputs = HostInputs::new(cache.clone(), move |name, key| observer.note(name, key));
+        // Runs that pass add their clients' files to the store, too.
+        let (kept, reporter) = (Cache::for_user()?, recorder.clone());
+        let store = Store::new(kept.clone());
+        mvm_clock::blocking(move || store.enforce_limit()).await?;
+        let view = HostView::new(sources, kept, move |path, entry| match entry {
+            Some(entry) => tracker.note_client_file(path, entry),
+            None => {
+                let path = quoted(path.display());
+                let text = format!("a client needed {path}, which was not recorded or has changed");
+                reporter.report(Evidence::new(Code::InputMissing, text));
+            }
+        });
         serving.spawn(mvm_share::serve(
-            View::Host(inputs),
+            View::Host(Box::new(view)),
             share,
             NAME.to_owned(),
             "/".into(),
@@ -172,9 +190,9 @@ impl ClientMachine {
         Ok(ClientMachine {
             _serving: serving,
             running,
-            _leases: leases,
+
             next_port: AtomicU16::new(FIRST_PORT),
-            tracker,
+            setup,
         })
     }
 
@@ -185,44 +203,43 @@ impl ClientMachine {
         machine.client_port_in(self.running.agent().clone(), own, port)
     }
 
-    /// Builds a command that runs a host program in this machine. If `folder` is given, the program
-    /// runs there and inherits the host's search paths.
-    pub fn command(&self, words: &[OsString], folder: Option<&Path>) -> Command {
+    /// Builds the command that starts a client in this machine.
+    pub fn command(&self) -> Command {
         let mut command = self.running.agent().command("/bin/chroot");
-        for name in VARIABLES.into_iter().filter(|_| folder.is_some()) {
-            let value = std::env::var(name).ok();
-            let hash = value
-                .iter()
-                .fold(ContentKey::of("variable"), |key, value| key.text(value));
-            self.tracker
-                .note(format!("the variable {name}"), &hash.finish());
-            if let Some(value) = value {
-                command = command.env(name, value);
-            }
+        for (name, value) in &self.setup.variables {
+            command = command.env(name, value);
         }
-        let folder = folder.map_or("/".into(), |folder| {
-            // Different spellings of the path must give the same run.
-            Path::new(".")
-                .join(folder)
-                .canonicalize()
-                .unwrap_or_else(|_| folder.to_owned())
-        });
-        let paths = words
-            .iter()
-            .map(OsString::as_os_str)
-            .chain([folder.as_os_str()]);
-        let hash = paths.fold(ContentKey::of("paths"), |key, word| {
-            key.bytes(word.as_encoded_bytes())
-        });
-        self.tracker.note(
-            "the path of the client or of its folder".to_owned(),
-            &hash.finish(),
-        );
         command
             .args([ROOT, "/bin/sh", "-c", r#"cd "$0" && exec "$@""#])
-            .arg(folder.to_string_lossy())
-            .args(words.iter().map(|word| word.to_string_lossy()))
+            .arg(self.setup.directory.to_string_lossy())
+            .args(&self.setup.command)
     }
+}
+
+/// Prefers the setup of an earlier run, unless today's files cannot work with it.
+fn choose_setup(
+    section: &ClientSection,
+    earlier: Option<&ClientSetup>,
+    has_recorded_files: bool,
+) -> (ClientSetup, HostFiles) {
+    let setup = match &section.client {
+        ClientPlan::BuiltIn(name) => ClientSetup {
+            command: vec![OWN_PROGRAM.into(), "client".into(), name.clone()],
+            directory: "/".into(),
+            ..ClientSetup::default()
+        },
+        // Not even a record without a setup gets the host's variables.
+        ClientPlan::Program(_) if has_recorded_files => earlier.cloned().unwrap_or_default(),
+        ClientPlan::Program(words) => {
+            let today = ClientSetup::current(words, &section.folder);
+            let moved = earlier.map(|earlier| (earlier.clone(), earlier.files_for(&today)));
+            match moved {
+                Some((earlier, files)) if earlier.fits(&today, &files) => return (earlier, files),
+                _ => today,
+            }
+        }
+    };
+    (setup, HostFiles::default())
 }
 
 /// Gives the clients new random numbers with each seed of the run's path.

@@ -11,6 +11,7 @@ use std::{io, path::PathBuf, sync::Arc};
 use async_recursion::async_recursion as boxed;
 use mvm_machine_core::{
     accelerator::Accelerator,
+    image::Image,
     stepping::{
         self, Caching, Conductor, Hurry,
         probe::{Probed, probe, probe_forks},
@@ -80,7 +81,7 @@ pub async fn run(
     let caching = states::caching(&plan, seed).map_err(SimulationError::Refused)?;
     let mut caching = tokio::select! {
         biased;
-        checked = check_qemu(options.environment.kernel.clone(), caching) => checked?,
+        checked = check_qemu(&options, caching) => checked?,
         signal = interrupts.next() => return Err(SimulationError::Interrupted(signal)),
     };
     let options = Arc::new(Mutex::new(options));
@@ -151,17 +152,28 @@ fn host_dependency(scenario: &Scenario, options: &RunOptions) -> Option<String> 
 
 /// Probes QEMU, and returns `caching` if its forks work too.
 async fn check_qemu(
-    kernel: Option<PathBuf>,
+    options: &RunOptions,
     caching: Option<Caching>,
 ) -> Result<Option<Caching>, SimulationError> {
-    let found = mvm_clock::blocking(|| environment::find_tools(kernel)).await;
+    let (host, kernel) = (
+        options.inputs.recorded_host(),
+        options.environment.kernel.clone(),
+    );
+    let recorded = host.as_ref().and_then(|host| host.client_image());
+    if host.is_some() && recorded.is_none() {
+        let why = "the recorded inputs are those of a normal run";
+        return Err(SimulationError::Refused(why.to_owned()));
+    }
+    let found = mvm_clock::blocking(move || environment::find_tools(host.as_deref(), kernel)).await;
     let (cache, qemu, kernel) = found.map_err(|error| SimulationError::Thread(error.into()))??;
     let qemu = qemu.path;
-    if let Probed::Unfit(why) = probe(&cache, &qemu, &kernel).await {
+    let build = || Image::minimal(&kernel).build(&cache);
+    let image = || recorded.clone().map_or_else(build, Ok);
+    if let Probed::Unfit(why) = probe(&cache, &qemu, &image).await {
         return Err(SimulationError::Qemu { qemu, why });
     }
     if let Some(Caching { states, .. }) = &caching
-        && let Probed::Unfit(why) = probe_forks(&cache, &qemu, &kernel).await
+        && let Probed::Unfit(why) = probe_forks(&cache, &qemu, &image).await
         && states.disable()
     {
         let qemu = qemu.display();

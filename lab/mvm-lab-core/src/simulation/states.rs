@@ -78,6 +78,7 @@ pub(super) fn attempt_options(shared: &Arc<Mutex<RunOptions>>) -> RunOptions {
         listeners: vec![Box::new(listener)],
         lines: options.lines.is_some().then_some(lines),
         inspector: options.inspector.clone(),
+        inputs: options.inputs.clone(),
         ..*options
     }
 }

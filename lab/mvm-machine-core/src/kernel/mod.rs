@@ -234,6 +234,20 @@ impl Kernel {
         }
     }
 
+    pub(crate) fn without_modules(elf: PathBuf, release: String) -> Self {
+        let record = Record {
+            release,
+            origin: Origin::Given(elf.clone()),
+            modules: None,
+        };
+        Kernel {
+            elf,
+            record,
+            modules: None,
+            modules_directory: None,
+        }
+    }
+
     fn of_kit(cache: &Cache, kit: &Path) -> Result<Self, KernelError> {
         let path = kit.join(guests::KERNEL);
         Self::import(cache, &path, Origin::Guests(path.clone()))

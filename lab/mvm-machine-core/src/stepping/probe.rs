@@ -16,8 +16,7 @@ use crate::{
     console::Console,
     data_disk::DataDisk,
     files,
-    image::Image,
-    kernel::Kernel,
+    image::{Image, ImageError},
     machine::{Accelerator, Booting, MachineSpec, Memory, Nic, unconnected},
     process::{Keeper, PathGuard},
 };
@@ -33,6 +32,9 @@ const SLEEPS: u32 = 1000;
 /// The first probe has covered idle time, so that of forks needs fewer.
 const SLEEPS_IN_FORK: u32 = 50;
 
+/// Returns a minimal image. It is not called if the result is cached.
+type ProbeImage<'a> = &'a (dyn Fn() -> Result<Image, ImageError> + Sync);
+
 type Trouble = Box<dyn std::error::Error + Send + Sync>;
 
 /// What the probe has shown.
@@ -47,19 +49,27 @@ pub enum Probed {
 
 /// Returns the cached result for a QEMU, or probes it, which takes about ten seconds. It must be called on host time.
 #[boxed]
-pub async fn probe(cache: &Cache, qemu: &Path, kernel: &Kernel) -> Probed {
-    let probing = run_twice(cache, qemu, kernel, SLEEPS);
+pub async fn probe(
+    cache: &Cache,
+    qemu: &Path,
+    image: &(dyn Fn() -> Result<Image, ImageError> + Sync),
+) -> Probed {
+    let probing = run_twice(cache, qemu, image, SLEEPS);
     cached(cache, qemu, "QEMU runs deterministically", probing).await
 }
 
 /// Like [`probe`], for saved states: a run from one must equal the run that saved it.
 #[boxed]
-pub async fn probe_forks(cache: &Cache, qemu: &Path, kernel: &Kernel) -> Probed {
+pub async fn probe_forks(
+    cache: &Cache,
+    qemu: &Path,
+    image: &(dyn Fn() -> Result<Image, ImageError> + Sync),
+) -> Probed {
     cached(
         cache,
         qemu,
         "QEMU can be forked",
-        run_forked(cache, qemu, kernel),
+        run_forked(cache, qemu, image),
     )
     .await
 }
@@ -111,11 +121,11 @@ fn recall(place: &Path) -> Option<Probed> {
 async fn run_twice(
     cache: &Cache,
     qemu: &Path,
-    kernel: &Kernel,
+    image: ProbeImage<'_>,
     sleeps: u32,
 ) -> Result<Probed, Trouble> {
     let run = async || {
-        let (mut spec, directory) = guest(cache, qemu, kernel)?;
+        let (mut spec, directory) = guest(cache, qemu, image)?;
         let memory = directory.path().join("ram");
         spec.memory = Memory::Own(memory.clone());
         let work = async move |conductor: &Conductor| {
@@ -136,8 +146,8 @@ async fn run_twice(
     })
 }
 
-async fn run_forked(cache: &Cache, qemu: &Path, kernel: &Kernel) -> Result<Probed, Trouble> {
-    let (spec, _directory) = guest(cache, qemu, kernel)?;
+async fn run_forked(cache: &Cache, qemu: &Path, image: ProbeImage<'_>) -> Result<Probed, Trouble> {
+    let (spec, _directory) = guest(cache, qemu, image)?;
     let caching = Caching {
         states: SavedStates::new(),
         root: String::new(),
@@ -167,7 +177,11 @@ async fn run_forked(cache: &Cache, qemu: &Path, kernel: &Kernel) -> Result<Probe
 }
 
 /// Returns the probe's machine, and the directory of its files.
-fn guest(cache: &Cache, qemu: &Path, kernel: &Kernel) -> Result<(MachineSpec, PathGuard), Trouble> {
+fn guest(
+    cache: &Cache,
+    qemu: &Path,
+    image: ProbeImage<'_>,
+) -> Result<(MachineSpec, PathGuard), Trouble> {
     let directory = tempfile::Builder::new()
         .prefix("probe-")
         .tempdir_in(cache.root())?;
@@ -177,7 +191,7 @@ fn guest(cache: &Cache, qemu: &Path, kernel: &Kernel) -> Result<(MachineSpec, Pa
         memory_mib: MEMORY_MIB,
         cpus: 1,
         memory: Memory::Anonymous,
-        image: Arc::new(Image::minimal(kernel).build(cache)?),
+        image: Arc::new(image()?),
         nics: vec![Nic::default()],
         gateway: None,
         data_disk: None,
@@ -241,7 +255,7 @@ mod tests {
     use super::*;
     use crate::{
         host::{HostView, find_qemu},
-        kernel::KernelSource,
+        kernel::{Kernel, KernelSource},
     };
 
     #[tokio::test]
@@ -250,7 +264,8 @@ mod tests {
         let cache = Cache::for_user().unwrap();
         let qemu = find_qemu(&HostView::of_this_host(cache.root().to_owned())).unwrap();
         let kernel = Kernel::obtain(&cache, &KernelSource::Distribution).unwrap();
-        let probed = run_twice(&cache, &qemu.path, &kernel, 30_000).await;
+        let image = || Image::minimal(&kernel).build(&cache);
+        let probed = run_twice(&cache, &qemu.path, &image, 30_000).await;
         assert_eq!(probed.unwrap(), Probed::Deterministic);
     }
 }

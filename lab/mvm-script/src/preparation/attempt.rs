@@ -203,6 +203,7 @@ impl<'p> ScriptAttempt<'p> {
 
     async fn key(&self, request: &str, source: Option<PathBuf>) -> Option<ContentKey> {
         let cache = self.preparation.run.lab.cache();
+        let source = source.map(|path| self.preparation.run.host_file(&path));
         request_key(cache, request, source).await
     }
 

@@ -125,15 +125,13 @@ impl SharedVolumes {
         path: &Path,
         source: &Path,
         metadata: &Metadata,
+        (mode, owner): (u32, (u32, u32)),
         time: Option<Duration>,
     ) -> io::Result<()> {
         let tree = &mut self.state.lock().server.tree;
         let folder = find_or_create(tree, &path.with_file_name(""))?;
         let name = path.file_name().unwrap_or_default().as_bytes();
-        let node = tree.create(
-            (folder, name),
-            host_inode(metadata.mode(), (metadata.uid(), metadata.gid())),
-        )?;
+        let node = tree.create((folder, name), host_inode(mode, owner))?;
         if metadata.is_symlink() {
             tree.write(node, 0, fs::read_link(source)?.as_os_str().as_bytes())?;
         } else if metadata.is_file() {

@@ -24,11 +24,13 @@ use mvm_agent::{
 };
 use mvm_clock::Watched;
 use mvm_machine_core::data_disk::DataDisk;
-use mvm_oci::Image;
 use mvm_topology::Container;
 
 use self::health::Health;
-use crate::container::plan::{self, HealthCheck};
+use crate::container::{
+    ImageSettings,
+    plan::{self, HealthCheck},
+};
 
 pub(crate) use self::{readiness::Readiness, start::DependencyWait};
 
@@ -49,7 +51,7 @@ pub(crate) fn dummy_interface() -> Interface {
 pub struct MachineContainer {
     /// The settings from the topology.
     pub config: Container,
-    image: Arc<Image>,
+    image: Arc<ImageSettings>,
     health: Arc<Watched<Health>>,
     /// Whether it had no port when its dependents first found it healthy. Such a service may only
     /// prepare files for them, and then exit.
@@ -57,7 +59,7 @@ pub struct MachineContainer {
 }
 
 impl MachineContainer {
-    pub(crate) fn new(config: Container, image: Arc<Image>) -> MachineContainer {
+    pub(crate) fn new(config: Container, image: Arc<ImageSettings>) -> MachineContainer {
         MachineContainer {
             config,
             image,

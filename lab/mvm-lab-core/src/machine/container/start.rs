@@ -6,7 +6,6 @@ use std::{
     collections::BTreeSet,
     io::{self, Write},
     net::IpAddr,
-    path::PathBuf,
     sync::{Arc, Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -18,16 +17,15 @@ use mvm_agent::{
     container::{AGENT, COPY, EXEC, MODE, Plan, Process, SET_UP, TOOLS},
 };
 use mvm_clock::{Instant, on_host, sleep};
-use mvm_topology::{Condition, Container, Content, Hook, Mount, hosts, shared_names};
+use mvm_topology::{Condition, Container, Hook, Mount, hosts, shared_names};
 use tokio::sync::mpsc;
 
 use super::{MachineContainer, readiness::HealthProof};
 use crate::{
-    container::{archive, failure_message, plan},
+    container::{CopyRules, archive, failure_message, plan},
     event::Event,
     machine::{Common, ContainerError, Machine, MachineError, START},
     run_folder::shell_line,
-    runs_directory,
     wait::POLL_INTERVAL,
 };
 
@@ -35,9 +33,7 @@ use crate::{
 const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Machines that are started together begin within this time.
 const START_SPREAD: Duration = Duration::from_secs(10);
-/// The default folder of runs. Like the folder of this run, it changes with each run, and is never
-/// copied.
-const RUNS: &str = "mvm-ci-runs";
+
 const NAMESPACES_POLL: Duration = Duration::from_millis(20);
 const CHUNK_BYTES: usize = 256 * 1024;
 
@@ -65,21 +61,9 @@ impl Common {
             .collect()
     }
 
-    /// Returns the folders that are left out of a container's copies.
-    pub(crate) fn left_out_of(&self, container: &Container) -> Vec<PathBuf> {
-        let sources = container
-            .mounts
-            .iter()
-            .filter_map(|mount| match &mount.content {
-                Content::Host(source) => Some(source.join(RUNS)),
-                _ => None,
-            });
-        let own = [
-            self.folder.path().to_owned(),
-            self.environment.cache.root().to_owned(),
-        ];
-        let runs = runs_directory::parents(self.folder.path());
-        sources.chain(runs).chain(own).collect()
+    /// Returns the rules for a container's copies.
+    pub(crate) fn copy_rules(&self, container: &Container) -> CopyRules {
+        self.environment.copy_rules(self.folder.path(), [container])
     }
 }
 
@@ -165,7 +149,7 @@ impl Machine {
     #[boxed]
     async fn copy(&self, config: &Container, mount: &Mount, key: &str) -> Result<(), MachineError> {
         let (sender, mut chunks) = mpsc::channel(4);
-        let (content, left_out) = (mount.content.clone(), self.common.left_out_of(config));
+        let (content, rules) = (mount.content.clone(), self.common.copy_rules(config));
         let bytes_max = self.member().data_disk_bytes().unwrap_or_default();
         // A fresh checkout must give the same run.
         let time = mvm_clock::is_simulated().then_some(mvm_clock::EPOCH);
@@ -173,7 +157,7 @@ impl Machine {
         let packing = tokio::task::spawn_blocking(move || {
             archive(
                 &content,
-                &left_out,
+                &rules,
                 bytes_max,
                 time,
                 io::BufWriter::with_capacity(CHUNK_BYTES, ChunkSender(sender)),

@@ -21,7 +21,7 @@ impl Common {
     pub(crate) fn reset_volumes(&self) -> io::Result<()> {
         let members = Vec::from_iter(self.members.values());
         let new = shared_volumes::create(&members, self.scratch.path(), |container| {
-            self.left_out_of(container)
+            self.copy_rules(container)
         })?;
         match (new, self.volumes.get()) {
             (Some(new), Some(volumes)) => volumes.replace(new),
