@@ -67,6 +67,9 @@ codes! {
         "A failure in a branch of a deterministic hunt did not recur in its replay from the \
          start."
         "Look for input from outside the lab, or report a bug of mvm-ci."
+    InputMissing "input-missing" Unknown [Fixed, ExcusesAll]
+        "A client needed a file that is not among the recorded inputs, or that has changed."
+        "Use today's files with `--test DIR`, or let a pack read the host's with `--trust`."
     HostStarved "host-starved" Remark [ExcusesTimeouts]
         "Machines waited for the host's CPUs during much of a wait."
         "Use a quieter host, or a longer time limit."

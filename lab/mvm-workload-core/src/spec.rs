@@ -8,6 +8,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use mvm_check_core::checkers::{DataModel, Level, Settings};
 use mvm_lab_core::{
+    client_setup::ClientSetup,
     fault::{FaultChoice, NemesisKind},
     machine::Machine,
     scenario::Run,
@@ -54,6 +55,8 @@ pub struct Request {
     pub turn: Option<u64>,
     /// When the run that is repeated dequeued.
     pub dequeues: Option<Dequeues>,
+    /// How the run that is repeated started its client program.
+    pub client_setup: Option<ClientSetup>,
     /// Whether Rust code has used the machines before. No checkpoint is taken or restored then.
     pub is_prepared: bool,
     /// Whether a script runs first. It may write files for the client, and start servers by hand.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::trace::STEPS;
-use crate::{run_folder::RunFolderError, seed::Seed};
+use crate::{client_setup::ClientSetup, run_folder::RunFolderError, seed::Seed};
 
 /// The file's name. Only the folder of a deterministic run has it.
 pub const RECORD: &str = "simulation.json";
@@ -33,6 +33,9 @@ pub(super) struct SimulationRecord {
     /// Whether its machines were copies from a saved state.
     #[serde(default)]
     pub(super) resumed: bool,
+    /// Present if it had a client program.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) client_setup: Option<ClientSetup>,
     /// Hashes by input name, such as "QEMU", "the image of n1" or "the file test.py".
     pub(super) inputs: BTreeMap<String, String>,
     /// The last running hash of each machine.
@@ -104,6 +107,11 @@ impl OriginalRun {
     /// Returns its [`Plan::test`](super::Plan::test).
     pub const fn test(&self) -> &Value {
         &self.record.test
+    }
+
+    /// Returns how it started its client program.
+    pub const fn client_setup(&self) -> Option<&ClientSetup> {
+        self.record.client_setup.as_ref()
     }
 
     /// Returns its path.

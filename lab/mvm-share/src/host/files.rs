@@ -16,7 +16,7 @@ const BYTECODE: &str = "__pycache__";
 /// Files in these directories come from packages, so their permissions follow no user's umask.
 const SYSTEM: [&str; 5] = ["/etc", "/lib", "/usr/lib", "/usr/lib64", "/usr/share"];
 /// The endings of the names that mvm-ci and git add to a test's directory.
-const PRODUCTS: [&str; 4] = ["mvm-ci-runs", ".mvmpack", ".regression", ".git"];
+const PRODUCTS: [&str; 4] = ["mvm-ci-runs", ".mvmpack", ".regression.json", ".git"];
 
 /// The host's files, at the paths that clients know them by.
 #[derive(Debug, Default)]
@@ -65,7 +65,7 @@ impl HostFiles {
     fn is_unlisted(&self, name: &str, file: &PathBuf) -> bool {
         PRODUCTS.iter().any(|ending| name.ends_with(ending))
             || self.unlisted.contains(file)
-            || file.join("latest/events.jsonl").exists()
+            || file.join("latest/run").is_symlink()
             || is_local_bytecode(file)
     }
 }

@@ -153,13 +153,7 @@ impl<'s> ClientLauncher<'s> {
         let (command, folder) = (&self.spec.command, &self.spec.client.folder);
         let is_built_in = matches!(self.spec.client.client, ClientPlan::BuiltIn(_));
         let started = match &self.addresses.valid_in {
-            Some(machine) => {
-                ClientProcess::start_in(
-                    machine.command(command, (!is_built_in).then_some(folder)),
-                    &log,
-                )
-                .await
-            }
+            Some(machine) => ClientProcess::start_in(machine.command(), &log).await,
             None => ClientProcess::start(command, folder, &log),
         };
         let mut program = started.map_err(|error| {

@@ -61,7 +61,9 @@ impl<'r> RunningCluster<'r> {
         inputs: String,
         is_restored: bool,
     ) -> Outcome<RunningCluster<'r>> {
-        let clients = ClientMachine::start(run).await?.map(Arc::new);
+        let (program, earlier) = (&spec.request.program, spec.request.client_setup.as_ref());
+        let clients = ClientMachine::start(run, &spec.client, program, earlier);
+        let clients = clients.await?.map(Arc::new);
         let (mut ready, mut first_servers) = (Vec::new(), None);
         let first_start = if is_restored {
             recall_first_start(spec)

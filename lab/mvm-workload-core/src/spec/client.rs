@@ -3,6 +3,7 @@
 use std::{ffi::OsString, ops::Deref};
 
 use mvm_check_core::checkers::{DataModel, Level, Settings};
+use mvm_lab_core::client_setup::ClientSetup;
 use mvm_topology::{ClientPlan, ClientSection, Reads, Topology};
 
 use super::{Request, Spec, SpecError};
@@ -70,7 +71,14 @@ pub(super) fn complete(
 
 fn command(section: &mut ClientSection, request: &Request) -> Result<Vec<OsString>, SpecError> {
     let name = match &section.client {
-        ClientPlan::Program(program) => return Ok(program.iter().map(OsString::from).collect()),
+        ClientPlan::Program(program) => {
+            let mut setup = ClientSetup::current(program, &section.folder);
+            let mut words = setup.adopt(request.client_setup.as_ref());
+            if !words.is_empty() {
+                words.insert(0, "/usr/bin/env".to_owned());
+            }
+            return Ok(words.iter().chain(program).map(OsString::from).collect());
+        }
         ClientPlan::BuiltIn(name) => name.clone(),
     };
     let known = clients::models(&name).ok_or_else(|| SpecError::Client(name.clone()))?;

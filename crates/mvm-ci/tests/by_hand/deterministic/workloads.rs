@@ -18,7 +18,11 @@ fn a_violation_replays_with_the_same_history_and_shrinks_with_one_run_per_candid
     let ran = test.expect("test . --deterministic --seed 1", 1, "process ");
     assert!(ran.hashes()["(clients)"].is_string());
     assert!(ran.read("history.jsonl").contains(r#""error":"refused""#));
-    let again = test.expect("replay", 1, EXACT);
+    let copy = Test::new(&[("topology.toml", TOPOLOGY), ("client.sh", CLIENT)]);
+    test.write("client.sh", "exit 1");
+    let line = format!("PERL5LIB=/other replay {} --test .", ran.folder().display());
+    let again = copy.expect(&line, 1, EXACT);
+    test.write("client.sh", CLIENT);
     assert_eq!(again.read("history.jsonl"), ran.read("history.jsonl"));
 
     let shrunk = test.expect(
