@@ -1,13 +1,14 @@
 //! Decides whether a run failed in the same way as an earlier one.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use mvm_lab_core::runner::Report;
 use mvm_text::quoted;
 use mvm_verdict::{Code, Conclusion, Effect, Finding, Verdict};
 use mvm_workload_core::record::{Record, ViolationKind};
 use serde::{Deserialize as _, Serialize};
-use serde_json::Value;
+
+use crate::hunt::directories::read_verdict;
 
 /// The end of a run, compared with the original failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -59,8 +60,12 @@ impl FailureSignature {
 
     /// Reads it from a run directory, if that records a failure.
     pub fn read(folder: &Path) -> Option<FailureSignature> {
-        Some(FailureSignature::new(&read_conclusion(folder), folder))
-            .filter(|it| it.cause.is_some() || it.workload.is_some())
+        let conclusion = Conclusion::deserialize(&read_verdict(folder)["evidence"]);
+        Some(FailureSignature::new(
+            &conclusion.unwrap_or_default(),
+            folder,
+        ))
+        .filter(|it| it.cause.is_some() || it.workload.is_some())
     }
 
     fn new(conclusion: &Conclusion, folder: &Path) -> FailureSignature {
@@ -115,13 +120,6 @@ impl FailureSignature {
             _ => failures(&run.conclusion).any(|finding| Some(cause(finding)) == self.cause),
         }
     }
-}
-
-/// Reads the evidence of a run. Runs of earlier releases have none.
-pub fn read_conclusion(folder: &Path) -> Conclusion {
-    let text = fs::read(folder.join("verdict.json")).unwrap_or_default();
-    let file: Value = serde_json::from_slice(&text).unwrap_or_default();
-    Conclusion::deserialize(&file["evidence"]).unwrap_or_default()
 }
 
 fn failures(conclusion: &Conclusion) -> impl Iterator<Item = &Finding> {

@@ -7,11 +7,7 @@ use mvm_lab_core::runner::RunOptions;
 use mvm_suite::regression::{Race, Regression, Series, candidates, runs_needed};
 use mvm_text::counted;
 use mvm_verdict::Verdict;
-use mvm_workload_core::{
-    record::Record,
-    shrink::Tally,
-    spec::{Request, Spec},
-};
+use mvm_workload_core::{record::Record, shrink::Tally, spec::Spec};
 use serde_json::json;
 
 use super::{
@@ -102,12 +98,7 @@ async fn measure(
 ) -> CommandResult<(Record, Tally)> {
     let (began, allowed, test) = (Instant::now(), arguments.time, past.load(record)?);
     test.try_client().await?;
-    // The client's files need not be on this host.
-    let request = Request {
-        has_script: true,
-        ..record.request()
-    };
-    let spec = Spec::new(&test.scenario.topology, request)?;
+    let spec = Spec::new(&test.scenario.topology, record.request())?;
     let all = candidates(record, &past.folder, |faults, rounds| {
         spec.repeat(faults, rounds)
     });

@@ -116,6 +116,27 @@ impl Test {
 }
 
 #[test]
+fn a_regression_test_fails_until_the_fix() {
+    let test = Test::new(TOPOLOGY, "values.clear()");
+    let run = test.run_of(&test.expect("test .", 1, "process 0 "));
+    let said = test.expect("regress", 0, "it failed 12 of 12 times");
+    let file = said
+        .lines()
+        .find_map(|it| it.strip_prefix("regression test: "));
+    let file = file.unwrap().rsplit('/').next().unwrap();
+    test.expect("test . --list", 0, file);
+    test.expect("test . --list --seed 1", 0, "skipping");
+    test.expect(&format!("test {file} --jobs 1"), 1, "1 of 1 now");
+
+    test.write("client.py", &CLIENT.replace("BUG", "pass"));
+    test.expect(&format!("replay {run}"), 0, "cannot confirm a fix");
+    test.expect(&format!("replay {run} --repeat 2"), 0, "in 0 of 2 runs");
+    test.expect("test . --junit junit.xml", 0, "2 of 2 passed");
+    let junit = test.read(".", "junit.xml");
+    assert!(junit.contains("12 times before, 0 of 3 now"), "{junit}");
+}
+
+#[test]
 fn a_violation_ends_the_run_which_is_replayed_and_shrunk() {
     let test = Test::new(TOPOLOGY, "values.clear()");
     test.expect("replay", 2, "could not find a failed run");
@@ -129,13 +150,16 @@ fn a_violation_ends_the_run_which_is_replayed_and_shrunk() {
     assert!(test.read(&run, "report.html").contains("process 0 "));
     let check = format!("check {run}/history.jsonl --model register");
     test.expect(&check, 1, "invalid");
-    test.expect(&format!("replay {run}"), 1, "process 0 ");
+    let said = test.expect(&format!("replay {run}"), 1, "process 0 ");
+    assert!(said.contains("reproduced: the failure recurred"), "{said}");
     let smallest = "the search finished\nthe smallest: 0 faults of 0.0 s in all, 1 client; it failed in 10 of 10 fresh runs";
     let said = test.expect(&format!("shrink {run}"), 0, smallest);
     let result = said.split_once("run it again: ").unwrap().1;
     let result = result.lines().next().unwrap().rsplit('/').next().unwrap();
     let latest = format!("the latest failed run: mvm-ci-runs/{result}\n");
     test.expect("replay", 1, &latest);
+    let unshrunk = test.read(&format!("mvm-ci-runs/{result}"), "unshrunk.json");
+    assert_eq!(unshrunk, test.read(&run, "workload.json"));
     test.expect(
         &format!("shrink {run} --for 1ms"),
         3,

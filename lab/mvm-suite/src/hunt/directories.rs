@@ -57,6 +57,11 @@ pub fn children(directory: PathBuf) -> impl Iterator<Item = PathBuf> {
 
 /// Only the verdict counts: a script may expect a violation, or fail without one.
 pub fn has_failed(folder: &Path) -> bool {
+    read_verdict(folder)["verdict"] == Verdict::Failed.word()
+}
+
+/// Returns the content of a run's `verdict.json`, or null.
+pub fn read_verdict(folder: &Path) -> Value {
     let text = fs::read(folder.join("verdict.json")).unwrap_or_default();
-    serde_json::from_slice(&text).is_ok_and(|file: Value| file["verdict"] == Verdict::Failed.word())
+    serde_json::from_slice(&text).unwrap_or_default()
 }

@@ -12,7 +12,7 @@ use mvm_workload_core::{
     shrink::Tally,
 };
 
-use crate::failure::read_conclusion;
+use crate::hunt::directories::read_verdict;
 
 /// A file in the result of `shrink`, with the record of its original.
 pub const UNSHRUNK_FILE: &str = "unshrunk.json";
@@ -28,16 +28,15 @@ const REBOOT_MS: u64 = 10_000;
 const AFTER_FAULTS_MS: u64 = 2000;
 
 /// Returns schedules for the failure in `folder`, the most promising first: the last bursts of
-/// faults before the violation, each repeated, and the whole schedule, also as it was before
+/// faults up to the likely cause, each repeated, and the whole schedule, also as it was before
 /// `shrink`. `repeat` is [`mvm_workload_core::spec::Spec::repeat`].
 pub fn candidates(
     record: &Record,
     folder: &Path,
     repeat: impl Fn(&[PlannedFault], &[Round]) -> Vec<PlannedFault>,
 ) -> Vec<Record> {
-    let violation_ms = read_conclusion(folder)
-        .decisive()
-        .and_then(|it| it.evidence.at_ms);
+    // A checker often finds the violation only in the final reads.
+    let cause_ms = read_verdict(folder)["likely_cause"]["fault"]["at_ms"].as_f64();
     let unshrunk = Record::parse(&fs::read(folder.join(UNSHRUNK_FILE)).unwrap_or_default()).ok();
     let with = |faults: Vec<PlannedFault>, leader_change, time_ms| Record {
         time_ms: faults
@@ -65,7 +64,7 @@ pub fn candidates(
             run.time_ms.saturating_mul(rounds as u64),
         )
     };
-    let latest = bursts(record, violation_ms.unwrap_or(u64::MAX))
+    let latest = bursts(record, cause_ms.map_or(u64::MAX, |ms| ms.ceil() as u64))
         .into_iter()
         .rev()
         .take(3);

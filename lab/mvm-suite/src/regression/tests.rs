@@ -110,13 +110,12 @@ fn only_enough_passes_with_their_faults_confirm_a_fix() {
 }
 
 #[test]
-fn candidates_begin_at_the_violation_and_include_the_unshrunk_run() {
+fn candidates_begin_at_the_likely_cause_and_include_the_unshrunk_run() {
     let folder = tempfile::tempdir().unwrap();
-    let evidence = Evidence::new(Code::Anomaly, "").at(7000).conclusion();
     write(
         folder.path(),
         "verdict.json",
-        &json!({"evidence": evidence}),
+        &json!({"likely_cause": {"fault": {"at_ms": 4000.2}}}),
     );
     write(
         folder.path(),

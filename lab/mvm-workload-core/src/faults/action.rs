@@ -189,7 +189,8 @@ impl Action {
         )
     }
 
-    pub(crate) const fn kind(&self) -> NemesisKind {
+    /// Returns the kind that selects it.
+    pub const fn kind(&self) -> NemesisKind {
         match self {
             Action::Partition => NemesisKind::Partition,
             Action::Bridge => NemesisKind::Bridge,

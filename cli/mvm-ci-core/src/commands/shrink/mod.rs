@@ -433,3 +433,20 @@ fn describe(case: &Case, record: &Record) -> String {
         counted(case.clients, "client", "clients")
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_the_leader_counts_as_a_fault() {
+        let record = br#"{"version": 2, "test": "t", "seed": 1, "kind": "set", "clients": 1,
+            "time_ms": 1, "faults": [], "leader_change": "partition"}"#;
+        let case = Case {
+            faults: Vec::new(),
+            clients: 1,
+        };
+        let text = describe(&case, &Record::parse(record).unwrap());
+        assert_eq!(text, "1 fault of 0.0 s in all plus a failover, 1 client");
+    }
+}
