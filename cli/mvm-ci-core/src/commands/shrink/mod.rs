@@ -295,7 +295,10 @@ impl Shrinker<'_> {
 
     fn options(&self, listener: Listener) -> RunOptions {
         let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
-        run::options(&self.arguments.run, command, listener)
+        RunOptions {
+            postmortem: false,
+            ..run::options(&self.arguments.run, command, listener)
+        }
     }
 
     /// Marks a run as a candidate for the original's property.
