@@ -227,15 +227,11 @@ pub(crate) async fn run(
 /// Runs the debugger's prompt for the run in `folder` until it exits, and prints `lines` above it.
 pub(crate) async fn run_debugger(
     folder: &Path,
-    keeps_stdout_free: bool,
     answer: Answer<'_, 'static>,
     lines: Option<UnboundedReceiver<String>>,
 ) -> Outcome {
     let started = PythonProcess::spawn(|python| {
         python.arg("debug").arg(folder);
-        if keeps_stdout_free {
-            python.stdout(io::stderr());
-        }
         Ok(())
     });
     let python = started.map_err(|error| Failure::trouble(&error))?;

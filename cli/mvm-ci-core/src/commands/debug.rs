@@ -80,8 +80,7 @@ pub(super) async fn debug(arguments: DebugArgs) -> CommandResult<CommandOutcome>
     let replayer = move |options: RunOptions, until: Option<Duration>| {
         replays.run(options, until).map(failure_of).boxed_local()
     };
-    let mut debugger = Debugger::new(&replayer, run::colours()).map_err(ScriptError::from)?;
-    debugger.keeps_stdout_free = arguments.json;
+    let debugger = Debugger::new(&replayer, run::colours()).map_err(ScriptError::from)?;
     let mut interrupts = Interrupts::listen().map_err(RunError::Signals)?;
     let interrupted = pin!(interrupts.next().map(runner::interrupted));
     // The prompt inherits standard output, which `--json` reserves for the result.

@@ -66,8 +66,6 @@ impl TravelVerb {
 
 /// A Python prompt that moves through a deterministic run.
 pub struct Debugger<'a> {
-    /// Whether the prompt prints only to standard error.
-    pub keeps_stdout_free: bool,
     replayer: Replayer<'a>,
     /// Prints events above the prompt.
     terminal: Arc<Mutex<Listener>>,
@@ -86,7 +84,6 @@ impl<'a> Debugger<'a> {
         python::check_version()?;
         let (sender, lines) = LineSender::new();
         Ok(Debugger {
-            keeps_stdout_free: false,
             replayer,
             terminal: Arc::new(Mutex::new(report::terminal(sender, colours, None))),
             progress_ms: Arc::default(),
@@ -114,7 +111,6 @@ impl<'a> Debugger<'a> {
         }
         let (sender, calls) = unbounded_channel();
         let progress_ms = Arc::clone(&self.progress_ms);
-        let keeps_stdout_free = self.keeps_stdout_free;
         let prompt = async move {
             let answer = |ask: Value| match TravelVerb::of(&ask) {
                 Some(TravelVerb::Progress) => {
@@ -127,7 +123,7 @@ impl<'a> Debugger<'a> {
             tokio::select! {
                 biased;
                 failure = interrupted => Err(failure),
-                outcome = python::run_debugger(folder, keeps_stdout_free, &answer, lines) => outcome,
+                outcome = python::run_debugger(folder, &answer, lines) => outcome,
             }
         };
         tokio::join!(prompt, self.route(first, calls)).0
