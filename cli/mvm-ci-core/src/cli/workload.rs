@@ -310,7 +310,7 @@ pub struct RegressArgs {
     pub json: bool,
     /// The trust in a pack.
     #[command(flatten)]
-    pub pack: TrustArgs,
+    pub pack: super::TrustArgs,
     /// Lab settings.
     #[command(flatten)]
     pub run: RunArgs,

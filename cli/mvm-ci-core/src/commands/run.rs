@@ -16,9 +16,9 @@ use mvm_lab_core::{
 };
 use mvm_machine_core::accelerator::Accelerator;
 use mvm_report::LikelyCause;
+pub(super) use mvm_suite::hunt::directories::read_verdict;
 use mvm_verdict::Verdict;
 use rustix::io::Errno;
-use serde_json::Value;
 
 pub(super) use super::live::live;
 use super::{live::AboveSpinners, no_colour, qemu_opts::QEMU_OPTS};
@@ -116,12 +116,6 @@ pub(super) fn link(report: &Report) {
     let failure = decisive.filter(|_| report.verdict() == Verdict::Failed);
     // Nothing depends on links, and some file systems have none.
     let _ = runs_directory::link(&report.folder, failure.map(|it| it.evidence.code.name()));
-}
-
-/// Returns the content of a run's `verdict.json`, or null.
-pub(super) fn read_verdict(folder: &Path) -> Value {
-    let text = std::fs::read(folder.join("verdict.json")).unwrap_or_default();
-    serde_json::from_slice(&text).unwrap_or_default()
 }
 
 /// Returns the lines with the likely cause and the next commands, if the run has failed.
