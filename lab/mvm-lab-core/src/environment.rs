@@ -2,6 +2,8 @@
 //!
 //! `mvm_machine_core::host` inspects the host and describes problems to the user.
 
+mod recorded;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -11,7 +13,6 @@ use std::{
 };
 
 use async_recursion::async_recursion as boxed;
-use mvm_inputs::FileTree;
 use mvm_machine_core::{
     accelerator::{self, Accelerator, Choice},
     arch,
@@ -29,9 +30,10 @@ use mvm_topology::{
     Container, Content, ImageContents, ImageKind, Member, Topology, TopologyError, bad_upgrade,
 };
 
+pub(crate) use self::recorded::{CLIENTS, RecordedHost, named_versions};
 use crate::{
     container::{
-        Access, CopyRules, ImageSettings,
+        CopyRules, ImageSettings,
         images::{self, Freshness},
     },
     host_build::build_missing,
@@ -39,8 +41,6 @@ use crate::{
     runs_directory,
 };
 
-/// The name of the clients' machine. No machine of a topology can have it.
-pub(crate) const CLIENTS: &str = "(clients)";
 /// The default folder of runs. Like the folder of this run, it changes with each run, and is never
 /// copied.
 const RUNS: &str = "mvm-ci-runs";
@@ -100,25 +100,6 @@ pub enum UnfitError {
 
 /// The container image of each machine image that has one.
 type ContainerImages = BTreeMap<ImageContents, Arc<ImageSettings>>;
-
-/// What an earlier run had from its host, in the place of this host's.
-pub(crate) struct RecordedHost {
-    pub(crate) cache: Cache,
-    pub(crate) kernel: Kernel,
-    /// By the names of [`named_versions`], and [`CLIENTS`].
-    pub(crate) images: BTreeMap<String, (Arc<Image>, Option<Arc<ImageSettings>>)>,
-    pub(crate) mke2fs: ContentKey,
-    pub(crate) access: Arc<BTreeMap<PathBuf, Access>>,
-    pub(crate) clients: FileTree,
-    pub(crate) is_trusted: bool,
-}
-
-impl RecordedHost {
-    /// Returns the image of [`CLIENTS`], which every deterministic run keeps. It also suits probes.
-    pub(crate) fn client_image(&self) -> Option<Image> {
-        Some((*self.images.get(CLIENTS)?.0).clone())
-    }
-}
 
 /// The host's tools and the images that a lab's machines boot.
 pub struct Environment {
@@ -399,18 +380,6 @@ impl EnvironmentFiles {
         }
         Ok(())
     }
-}
-
-/// Returns each version of each machine, with its name among the inputs.
-pub(crate) fn named_versions(members: &BTreeMap<String, Member>) -> Vec<(String, &Member)> {
-    let mut versions = Vec::new();
-    for (name, member) in members {
-        versions.push((name.clone(), member));
-        for (upgrade, later) in member.config.upgrades.iter().zip(&member.upgrades) {
-            versions.push((format!("{name} at version {}", upgrade.version), later));
-        }
-    }
-    versions
 }
 
 /// Finds the user's cache and QEMU. Blocks.

@@ -7,8 +7,8 @@
 //! In a plain test function, [`test_cluster`] does all of this in one call.
 //!
 //! The main modules form layers, each of which uses only earlier ones: `event`, `network`,
-//! `container`, `environment`, `machine`, `observe`, `lab`, `checkpoint`, `replay`, `scenario`,
-//! `postmortem`, `runner`, `simulation`.
+//! `container`, `environment`, `machine`, `observe`, `lab`, `checkpoint`, `replay`, `inputs`,
+//! `scenario`, `postmortem`, `runner`, `simulation`.
 
 pub mod checkpoint;
 pub mod client_setup;

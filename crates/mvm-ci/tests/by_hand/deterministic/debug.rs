@@ -99,7 +99,15 @@ fn bisect_finds_the_write_and_a_changed_test_is_reported() {
         ],
     );
     test.write("test.py", &SCRIPT.replace("echo one", "echo three"));
-    let said = check(&test, &[("goto(1)", "NOT EXACT: the file test.py differs")]);
+    let said = check(&test, &[("goto(1); n1.succeed('cat /tmp/a')", "one")]);
+    assert!(!said.contains("NOT EXACT"), "{said}");
+    test.write("typed", "goto(1)\n");
+    let typed = fs::File::open(test.path().join("typed")).unwrap();
+    let said = Ran::of(test.command("debug --test .").stdin(typed)).said;
+    assert!(
+        said.contains("NOT EXACT: the file test.py differs"),
+        "{said}"
+    );
     assert!(said.contains("the replay is NOT EXACT"), "{said}");
 }
 

@@ -69,7 +69,7 @@ fn the_interval_holds_the_decisive_command() {
     assert_eq!(runs(), before);
 
     test.write("test.py", SCRIPT);
-    test.expect("explain", 3, "its replay took another course")
+    test.expect("explain --test .", 3, "its replay took another course")
         .expect(3, "test.py differs");
     assert_eq!(explanation(&ran)["ending"], "finished");
 }

@@ -31,10 +31,11 @@ fn the_same_seed_gives_the_same_run_on_a_quiet_a_busy_and_a_stalling_host() {
 #[test]
 fn a_replay_with_another_failure_or_module_is_not_exact() {
     let test = Test::script(
-        "import os, sys\nsys.path.append('lib')\nimport helper\nn1.start()\nassert False, os.environ.get('PLANT', 'a')\n",
+        "import os, sys\nsys.path.append(os.path.dirname(__file__) + '/lib')\nimport helper\nn1.copy_from_host('rows', '/data')\nassert False, os.environ.get('PLANT', 'a')\n",
     );
     std::fs::create_dir(test.path().join("lib")).unwrap();
     test.write("lib/helper.py", "");
+    test.write("rows", "1");
     let replay = format!("replay {}", test.expect(RUN, 1, "AssertionError: a").name());
     test.expect(&replay, 1, EXACT);
     test.expect(
@@ -43,7 +44,11 @@ fn a_replay_with_another_failure_or_module_is_not_exact() {
         "as failed (AssertionError: a)",
     );
     test.write("lib/helper.py", "# changed");
-    test.expect(&replay, 1, "the module helper differs");
+    test.write("rows", "22");
+    test.expect(&replay, 1, "the module helper differs")
+        .expect(1, "differ from the recorded ones: the file lib/helper.py");
+    let recorded = test.expect(&format!("{replay} --recorded"), 1, EXACT);
+    assert!(recorded.read("inputs.json").contains("the kernel"));
 }
 
 #[test]
