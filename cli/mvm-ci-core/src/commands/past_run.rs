@@ -207,9 +207,9 @@ impl PastRun {
         for definition in &recorded.test().definitions {
             let topology = &definition.topology;
             let mut needs = topology.host_access();
-            // Images are recorded, and the clients of a deterministic run have a machine.
+            // Images are recorded, only `up` publishes ports, and deterministic clients are guests.
             needs.retain(|need| match need {
-                HostAccess::ImageBuild => false,
+                HostAccess::ImageBuild | HostAccess::PublishedPort => false,
                 HostAccess::ClientProgram => !is_deterministic,
                 _ => true,
             });

@@ -10,6 +10,7 @@ use std::{
 
 use mvm_lab_core::{
     container::images,
+    host_build::build_early,
     inputs::{Inputs, RecordedInputs, TestFiles},
     runner::{self, Report, RunOptions},
     scenario::Scenario,
@@ -29,7 +30,7 @@ use super::{deterministic::RunRecipe, output};
 use crate::{
     cli::{ClientArgs, ComposeArgs, WorkloadArgs},
     command_error::{CommandError, CommandResult, ErrorContext as _, exit_code},
-    exit_codes::USAGE,
+    exit_codes::{INTERRUPTED, USAGE},
 };
 
 /// The client of a workload does not follow the protocol.
@@ -220,13 +221,13 @@ impl Test {
 
     /// Tries the workload's client, once, so that its mistakes show before images are built and
     /// machines boot.
-    pub(super) async fn try_client(&self) -> Result<(), BadClient> {
+    pub(super) async fn try_client(&self) -> CommandResult<()> {
         let Some(spec) = &self.workload else {
             return Ok(());
         };
-        // The client may need a path that the run has yet to build.
-        let builds = &self.scenario.topology.builds;
-        if builds.iter().any(|build| !build.is_built()) {
+        // The client may need a path that is built. The run reports a build that failed.
+        let built = build_early(&self.scenario.topology.builds).await;
+        if !built.map_err(|signal| CommandError::new(INTERRUPTED, runner::interrupted(signal)))? {
             return Ok(());
         }
         let tried = self.tried.get_or_init(async || {
@@ -237,7 +238,7 @@ impl Test {
             }
             Ok(())
         });
-        tried.await.clone().map_err(BadClient)
+        Ok(tried.await.clone().map_err(BadClient)?)
     }
 }
 
