@@ -308,7 +308,8 @@ def pack(failures: list[Path], runs: Path) -> str:
         file = folder / "run.mvmpack"
         exit_code, complaint = run(["pack", str(folder), "--output", str(file)], runs)
         if exit_code == 0:
-            text += f"\nTo replay it from the artifact: `mvm-ci replay {file.relative_to(runs)}`\n"
+            place = shlex.quote(str(file.relative_to(runs.parent if own_shard() else runs)))
+            text += f"\nTo replay it from the artifact: `mvm-ci replay {place}`\n"
         else:
             annotate(complaint, title="mvm-ci pack", level="warning")
     return text
@@ -463,7 +464,7 @@ def make_archive(folders: list[Path], results: Path) -> Path:
     archive = results / f"{results.name}.tar.gz"
     names = [folder.name for folder in folders]
     # Cores have the secrets of their processes.
-    options = ["--ignore-failed-read", "--exclude=*/cores"]
+    options = ["--ignore-failed-read", "--exclude=*/cores", "--exclude=.mvm-cores-*"]
     succeeds("tar", "--create", "--gzip", *options, "--file", archive, "-C", folders[0].parent, *names)
     return archive
 
