@@ -20,7 +20,7 @@ pub struct Index {
     pub files: BTreeMap<String, Blob>,
     /// The inputs that were not kept, each with the reason.
     pub left_out: Vec<String>,
-    /// Whether they came from a pack that the user has not trusted.
+    /// Whether they came from a pack. `--trust` holds for one command, and does not change this.
     pub is_untrusted: bool,
 }
 
@@ -55,7 +55,7 @@ impl Index {
     }
 }
 
-/// Returns whether a run directory came from a pack, or from a run of an untrusted one.
+/// Returns whether a run directory came from a pack, or from a run of one.
 pub fn is_untrusted(run: &Path) -> io::Result<bool> {
     let run = run.canonicalize()?;
     let is_unpacked = run.ancestors().any(|it| it.join(UNPACKED).is_file());

@@ -83,13 +83,9 @@ impl RecordedInputs {
         let Some(mut index) = Index::read(run)? else {
             return Ok(None);
         };
-        index.is_untrusted = !is_trusted;
+        index.is_untrusted = !is_trusted || mvm_inputs::is_untrusted(run)?;
         let (cache, qemu) = find_qemu()?;
-        let reader = Reader::new(
-            &cache,
-            &index,
-            is_trusted && !mvm_inputs::is_untrusted(run)?,
-        );
+        let reader = Reader::new(&cache, &index, !index.is_untrusted);
         reader.check_tools(&Tools::of_host(
             &cache,
             &qemu.path,
@@ -155,11 +151,6 @@ impl RecordedInputs {
     /// Returns the test. It has no builds, and all of its paths are in the private directory.
     pub const fn test(&self) -> &TestFiles {
         &self.test
-    }
-
-    /// Returns whether the inputs may use the host.
-    pub fn is_trusted(&self) -> bool {
-        self.host.is_trusted
     }
 
     /// Returns the kept file for a path that a script has named, possibly from another directory.
@@ -296,11 +287,15 @@ impl<'a> Reader<'a> {
                 place,
                 Permissions::from_mode(access.mode & 0o777 | owners_bits),
             )?;
-            if bytes > RUN_BYTES_MAX && !self.is_own {
-                return Err(io::Error::from(io::ErrorKind::FileTooLarge).into());
-            }
+            self.check_size(bytes)?;
         }
         Ok(())
+    }
+
+    /// A manifest can name one blob any number of times.
+    fn check_size(&self, bytes: u64) -> io::Result<()> {
+        let fits = self.is_own || bytes <= RUN_BYTES_MAX;
+        Ok(fits.then_some(()).ok_or(io::ErrorKind::FileTooLarge)?)
     }
 
     /// Returns a cache for these machines alone, whose key follows from their content. The user's
@@ -341,8 +336,12 @@ impl<'a> Reader<'a> {
             Ok::<_, InputsError>(())
         })?;
         let cache = Cache::at(lease.path())?;
+        let mut written = 0;
         for (bytes, blob) in &machines.file_systems {
-            recorded::import_file_system(&cache, *bytes, &self.read(DISK, blob)?)?;
+            let blocks = self.read(DISK, blob)?;
+            written += blocks.len() as u64;
+            self.check_size(written)?;
+            recorded::import_file_system(&cache, *bytes, &blocks)?;
         }
         Ok((Some(cache), vec![lease]))
     }

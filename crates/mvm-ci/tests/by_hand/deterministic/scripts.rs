@@ -49,6 +49,15 @@ fn a_replay_with_another_failure_or_module_is_not_exact() {
         .expect(1, "differ from the recorded ones: the file lib/helper.py");
     let recorded = test.expect(&format!("{replay} --recorded"), 1, EXACT);
     assert!(recorded.read("inputs.json").contains("the kernel"));
+
+    let other = Test::new(&[]);
+    let pack = format!("pack {} -o bug", recorded.folder().display());
+    other.expect(&pack, 0, "lib/helper.py");
+    drop(test);
+    let refusal = "not trusted: it needs a script";
+    other.expect("replay bug", 2, refusal);
+    let trusted = other.expect("replay bug --trust", 1, EXACT);
+    other.expect(&format!("replay {}", trusted.name()), 2, refusal);
 }
 
 #[test]
