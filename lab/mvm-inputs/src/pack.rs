@@ -17,7 +17,7 @@ use tar::{Archive, Builder, EntryType, Header};
 
 use crate::{
     index::{Index, UNPACKED},
-    store::{self, Store},
+    store::{self, RUN_BYTES_MAX, Store},
 };
 
 /// The extension of a pack's default name. Packs are recognized by their content.
@@ -44,7 +44,7 @@ pub struct Item {
 }
 
 /// Lists the regular files of a run directory, and then its inputs.
-pub fn items(run: &Path, index: &Index, store: &Store) -> io::Result<Vec<Item>> {
+pub fn items(run: &Path, index: Option<&Index>, store: &Store) -> io::Result<Vec<Item>> {
     let mut items = Vec::new();
     let mut directories = vec![(run.to_owned(), PathBuf::from("run"))];
     while let Some((directory, place)) = directories.pop() {
@@ -67,7 +67,7 @@ pub fn items(run: &Path, index: &Index, store: &Store) -> io::Result<Vec<Item>> 
         }
     }
     items.sort_by(|one, other| one.place.cmp(&other.place));
-    for (name, blob) in index.blobs() {
+    for (name, blob) in index.into_iter().flat_map(Index::blobs) {
         let source = store.path(blob)?;
         items.push(Item {
             name: name.to_owned(),
@@ -109,7 +109,7 @@ pub fn write(items: &[Item], output: impl Write) -> io::Result<()> {
     archive.into_inner()?.finish()?.flush()
 }
 
-/// Returns whether `path` is a regular file that begins like a pack, or is named like one.
+/// Returns whether `path` is a regular file that begins like a pack, or is named like a pack.
 pub fn is_pack(path: &Path) -> bool {
     let begins = || {
         let mut name = [0; SIGNATURE.len()];
@@ -117,11 +117,11 @@ pub fn is_pack(path: &Path) -> bool {
         io::Result::Ok(name == SIGNATURE.as_bytes())
     };
     let is_named = path.extension().is_some_and(|it| it == EXTENSION);
-    path.is_file() && (is_named || begins().unwrap_or(false))
+    is_named && !path.exists() || path.is_file() && (is_named || begins().unwrap_or(false))
 }
 
-/// Unpacks the run into the empty directory `run`, and its inputs into `store`.
-pub fn unpack(pack: impl Read, run: &Path, store: &Store) -> io::Result<()> {
+/// Unpacks the run into the empty directory `run`, and its inputs into `store` if there is one.
+pub fn unpack(pack: impl Read, run: &Path, store: Option<&Store>) -> io::Result<()> {
     File::create(run.join(UNPACKED))?;
     let mut archive = Archive::new(zstd::Decoder::new(pack)?);
     // The library would load extension headers of any size.
@@ -131,7 +131,7 @@ pub fn unpack(pack: impl Read, run: &Path, store: &Store) -> io::Result<()> {
     let first = first.ok_or_else(|| io::Error::other("it is not a file of `mvm-ci pack`"))?;
     let version = io::read_to_string(first.take(16))?;
     require(version == VERSION, "it needs a newer mvm-ci")?;
-    let (mut budget, mut long_name) = (Budget::default(), None);
+    let (mut budget, mut long_name, mut blobs) = (Budget::default(), None, BTreeSet::new());
     for entry in entries {
         let mut entry = entry?;
         let kind = entry.header().entry_type();
@@ -158,10 +158,14 @@ pub fn unpack(pack: impl Read, run: &Path, store: &Store) -> io::Result<()> {
             let path = run.join(path);
             fs::create_dir_all(path.parent().unwrap_or(run))?;
             store::copy(&mut entry, &File::create(path)?)?;
-        } else {
-            let expected = Path::new("inputs").join(store.add(entry)?.key().as_str());
-            require(place == expected, format!("{name} is damaged"))?;
+        } else if let Some(store) = store {
+            blobs.insert(store.add(entry)?);
         }
+    }
+    // Otherwise a pack could get at other files of the store by their hashes.
+    let index = Index::read(run)?.filter(|_| store.is_some());
+    for (name, blob) in index.iter().flat_map(Index::blobs) {
+        require(blobs.contains(blob), format!("it lacks {}", quoted(name)))?;
     }
     // The checksum is at the end.
     let rest = io::copy(&mut archive.into_inner().take(1 << 20), &mut io::sink())?;
@@ -172,6 +176,8 @@ pub fn unpack(pack: impl Read, run: &Path, store: &Store) -> io::Result<()> {
 #[derive(Default)]
 struct Budget {
     bytes: u64,
+    /// More than one run can keep would displace the failures of the user from the store.
+    input_bytes: u64,
     files: usize,
 }
 
@@ -180,10 +186,16 @@ impl Budget {
         // Each of its directories may take a block.
         let directories = 4096 * place.components().count() as u64;
         self.bytes = self.bytes.saturating_add(bytes).saturating_add(directories);
+        if !place.starts_with("run") {
+            self.input_bytes = self.input_bytes.saturating_add(bytes);
+        }
         self.files += 1;
         let is_json = place.extension().is_some_and(|it| it == "json");
         let limit = match () {
             () if self.bytes > BYTES_MAX => format!("{} GiB", BYTES_MAX >> 30),
+            () if self.input_bytes > RUN_BYTES_MAX + JSON_BYTES_MAX => {
+                format!("{} GiB of inputs", RUN_BYTES_MAX >> 30)
+            }
             () if self.files > FILES_MAX => format!("{FILES_MAX} files"),
             () if is_json && bytes > JSON_BYTES_MAX => {
                 format!("{} MiB for a JSON file", JSON_BYTES_MAX >> 20)

@@ -21,7 +21,7 @@ fn user() -> (TempDir, Store, PathBuf) {
     (home, store, run)
 }
 
-fn packed() -> Vec<u8> {
+fn packed(has_inputs: bool) -> Vec<u8> {
     let (home, store, run) = user();
     let server = home.path().join("server");
     fs::write(&server, [&b"old"[..], &vec![0; 300_000]].concat()).unwrap();
@@ -38,14 +38,15 @@ fn packed() -> Vec<u8> {
     fs::write(run.join("shared").join("ä".repeat(100)), "log").unwrap();
     symlink(&server, run.join("shared/link")).unwrap();
     let mut bytes = Vec::new();
-    pack::write(&pack::items(&run, &index, &store).unwrap(), &mut bytes).unwrap();
+    let items = pack::items(&run, has_inputs.then_some(&index), &store);
+    pack::write(&items.unwrap(), &mut bytes).unwrap();
     bytes
 }
 
 #[test]
 fn another_user_gets_the_old_content_untrusted_and_without_links() {
     let (_home, store, run) = user();
-    pack::unpack(&packed()[..], &run, &store).unwrap();
+    pack::unpack(&packed(true)[..], &run, Some(&store)).unwrap();
     let index = Index::read(&run).unwrap().unwrap();
     let server = fs::read(store.path(&index.files["server"]).unwrap()).unwrap();
     assert_eq!((&server[..3], server.len()), (&b"old"[..], 300_003));
@@ -54,22 +55,24 @@ fn another_user_gets_the_old_content_untrusted_and_without_links() {
     assert_eq!(fs::read_dir(&shared).unwrap().count(), 1);
     assert!(is_untrusted(&run).unwrap() && is_untrusted(&shared).unwrap());
     assert_eq!(index.missing(&user().1).len(), 2);
+    let error = pack::unpack(&packed(false)[..], &run, Some(&store)).unwrap_err();
+    assert!(error.to_string().contains("it lacks"), "{error}");
 }
 
 #[test]
 fn a_truncated_pack_is_refused() {
-    let whole = packed();
+    let whole = packed(true);
     for length in [0, 10, whole.len() / 2, whole.len() - 1] {
         let (_home, store, run) = user();
         assert!(
-            pack::unpack(&whole[..length], &run, &store).is_err(),
+            pack::unpack(&whole[..length], &run, Some(&store)).is_err(),
             "{length}"
         );
     }
 }
 
 #[test]
-fn only_plain_files_within_the_limits_are_unpacked() {
+fn only_plain_files_within_the_limits_are_unpacked(true) {
     for (path, kind, size, complaint) in [
         (
             "run/../outside",
@@ -92,7 +95,7 @@ fn only_plain_files_within_the_limits_are_unpacked() {
             1 << 30,
             "limit of 256 MiB",
         ),
-        ("inputs/0123", EntryType::Regular, 0, "is damaged"),
+        ("inputs/0123", EntryType::Regular, 5 << 30, "GiB of inputs"),
     ] {
         let mut archive = Builder::new(Vec::new());
         for (path, kind, size, text) in [
@@ -108,7 +111,7 @@ fn only_plain_files_within_the_limits_are_unpacked() {
         }
         let bytes = zstd::encode_all(&archive.into_inner().unwrap()[..], 1).unwrap();
         let (home, store, run) = user();
-        let error = pack::unpack(&bytes[..], &run, &store).unwrap_err();
+        let error = pack::unpack(&bytes[..], &run, Some(&store)).unwrap_err();
         assert!(error.to_string().contains(complaint), "{path}: {error}");
         assert!(!home.path().join("outside").exists());
     }

@@ -10,8 +10,8 @@ use super::{LATEST, lab::RunsArgs};
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mvm-ci pack --output bug.mvmpack\n  mvm-ci replay bug.mvmpack")]
 pub struct PackArgs {
-    /// The directory of a run that did not pass, or a directory of runs to take the latest failed
-    /// run from; `latest` takes it from --runs
+    /// A run directory, or a directory of runs to take the latest failed run from; `latest` takes
+    /// it from --runs
     #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
     /// The file to write; it replaces only another pack [default: the run's name, with .mvmpack]

@@ -1,4 +1,4 @@
-//! Finds the run for `replay` and `shrink` if no run folder is named.
+//! Finds the run for a command if no run folder is named.
 
 use std::{
     fs::File,
@@ -7,7 +7,7 @@ use std::{
 };
 
 use mvm_lab_core::{run_folder::shell_line, simulation::RECORD};
-use mvm_suite::hunt::directories::{children, find_shards, has_failed};
+use mvm_suite::hunt::directories::{children, find_shards, has_failed, is_run};
 use mvm_text::quoted;
 use mvm_workload_core::record::RECORD_FILE;
 use serde_json::Value;
@@ -38,10 +38,11 @@ pub(super) fn run_folder(
     named: &Path,
     runs: &Path,
     json: bool,
-    fits: fn(&Path) -> bool,
+    fits: impl Fn(&Path) -> bool,
 ) -> CommandResult<PathBuf> {
     let runs = match named {
-        _ if can_be_replayed(named) => return Ok(resolved(named.to_owned())),
+        // The directories in a run may be the work of guests.
+        _ if is_run(named) || can_be_replayed(named) => return Ok(resolved(named.to_owned())),
         _ if named == LATEST => runs,
         _ if runs_in(named).next().is_some() => named,
         _ => return Ok(named.to_owned()),
@@ -52,7 +53,7 @@ pub(super) fn run_folder(
     Ok(latest)
 }
 
-fn latest_failed(runs: &Path, fits: fn(&Path) -> bool) -> Option<PathBuf> {
+fn latest_failed(runs: &Path, fits: impl Fn(&Path) -> bool) -> Option<PathBuf> {
     runs_in(runs)
         .filter(|folder| has_failed(folder) && fits(folder) && !folder.join(CANDIDATE).exists())
         .max_by_key(|folder| (start_ms(folder), folder.clone()))
@@ -75,10 +76,10 @@ fn runs_in(runs: &Path) -> impl Iterator<Item = PathBuf> {
         .chain(roots);
     parents
         .flat_map(children)
-        .filter(|folder| can_be_replayed(folder))
+        .filter(|folder| is_run(folder) || can_be_replayed(folder))
 }
 
-fn can_be_replayed(folder: &Path) -> bool {
+pub(super) fn can_be_replayed(folder: &Path) -> bool {
     folder.join(RECORD_FILE).exists() || folder.join(RECORD).exists()
 }
 

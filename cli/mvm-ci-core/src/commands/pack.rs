@@ -10,14 +10,16 @@ use std::{
 };
 
 use mvm_inputs::{
-    INDEX, Index, Store,
+    Index, Store,
     credentials::{Concern, concern},
     pack::{self, EXTENSION, Item},
 };
 use mvm_lab_core::{control::POINTER, run_folder::shell_line, runs_directory};
 use mvm_machine_core::cache::Cache;
+use mvm_suite::hunt::directories::is_run;
 use mvm_text::{counted, quoted};
 use serde_json::json;
+use tempfile::TempDir;
 
 use super::{latest, result::CommandOutcome, run};
 use crate::{
@@ -30,11 +32,8 @@ const SUMMED: [&str; 3] = ["run/", "/usr/", "/lib/"];
 
 #[derive(Debug, thiserror::Error)]
 enum PackError {
-    #[error(
-        "could not pack {}: it has no {INDEX}; only a run that did not pass keeps its inputs",
-        quoted(.0.display())
-    )]
-    NoInputs(PathBuf),
+    #[error("could not pack {}: it is not the directory of a run that has ended", quoted(.0.display()))]
+    NoRun(PathBuf),
     #[error(
         "could not pack the run: this cache lacks {}; pack it where it ran, or pack a replay",
         quoted(.0)
@@ -50,15 +49,14 @@ exit_code!(USAGE for PackError);
 
 pub(super) fn pack(arguments: &PackArgs) -> CommandResult<CommandOutcome> {
     let (runs, json) = (&arguments.runs.runs, arguments.json);
-    let has_inputs = |folder: &Path| folder.join(INDEX).exists();
-    let folder = latest::run_folder(&unpacked(&arguments.folder, runs)?, runs, json, has_inputs)?;
-    if !has_inputs(&folder) {
-        return Err(PackError::NoInputs(folder).into());
+    let folder = latest::run_folder(&unpacked(&arguments.folder, runs)?, runs, json, |_| true)?;
+    if !is_run(&folder) {
+        return Err(PackError::NoRun(folder).into());
     }
     let (folder, store) = (folder.canonicalize()?, Store::new(Cache::for_user()?));
-    let index = Index::read(&folder)?.ok_or_else(|| PackError::NoInputs(folder.clone()))?;
-    if let Some(name) = index.missing(&store).first() {
-        return Err(PackError::Missing((*name).to_owned()).into());
+    let index = Index::read(&folder)?;
+    if let Some(name) = index.iter().flat_map(|it| it.missing(&store)).next() {
+        return Err(PackError::Missing(name.to_owned()).into());
     }
     let name = Path::new(folder.file_name().unwrap_or_default()).with_added_extension(EXTENSION);
     let output = match &arguments.output {
@@ -71,8 +69,8 @@ pub(super) fn pack(arguments: &PackArgs) -> CommandResult<CommandOutcome> {
     if !is_free && !pack::is_pack(&output) {
         return Err(PackError::Occupied(output).into());
     }
-    let items = pack::items(&folder, &index, &store)?;
-    let warnings = warnings(&items, &index)?;
+    let items = pack::items(&folder, index.as_ref(), &store)?;
+    let warnings = warnings(&items, index.as_ref())?;
     let bytes = write(&items, &output)
         .with_context(|| format!("could not write {}", quoted(output.display())))?;
     let mut text = listing(&items);
@@ -82,10 +80,12 @@ pub(super) fn pack(arguments: &PackArgs) -> CommandResult<CommandOutcome> {
         .iter()
         .map(|it| json!({"name": it.name, "bytes": it.bytes}));
     let (file, size) = (shell_line(&[file]), size(bytes));
-    let _ = writeln!(
-        text,
-        "wrote {file} ({size}); to open it: mvm-ci replay {file}"
-    );
+    let command = match (latest::can_be_replayed(&folder), index) {
+        (true, Some(_)) => "replay",
+        (true, None) => "replay --test DIR",
+        (false, _) => "report",
+    };
+    text += &format!("wrote {file} ({size}); to open it: mvm-ci {command} {file}\n");
     run::print_text(json, &text)?;
     Ok(CommandOutcome::new(0)
         .with_folder(&folder)
@@ -103,9 +103,11 @@ fn write(items: &[Item], output: &Path) -> io::Result<u64> {
     Ok(part.persist(output)?.metadata()?.len())
 }
 
-fn warnings(items: &[Item], index: &Index) -> io::Result<Vec<String>> {
-    let left_out = index.left_out.iter();
-    let mut warnings = Vec::from_iter(left_out.map(|it| format!("not kept: {}", quoted(it))));
+fn warnings(items: &[Item], index: Option<&Index>) -> io::Result<Vec<String>> {
+    let all = ["every input: runs that passed, and those of older versions, keep none".to_owned()];
+    let left_out = index.map_or(&all[..], |it| &it.left_out).iter();
+    let lacks = |it: &String| format!("a replay will lack {}", it.replace(char::is_control, "?"));
+    let mut warnings = Vec::from_iter(left_out.map(lacks));
     for item in items {
         let name = quoted(&item.name);
         warnings.extend(concern(&item.name, &item.source)?.map(|found| match found {
@@ -155,10 +157,14 @@ pub(super) fn unpacked(named: &Path, runs: &Path) -> CommandResult<PathBuf> {
     Ok(folder.map_err(|error| PackError::Unpack(named.to_owned(), error))?)
 }
 
-/// Like [`unpacked`], for a command without `--runs`.
-pub(super) fn unpacked_by_default(named: &Path) -> CommandResult<PathBuf> {
-    let runs = mvm_machine_core::path_variable::read("MVM_CI_RUNS");
-    unpacked(named, &runs.unwrap_or_else(|| "mvm-ci-runs".into()))
+/// If `named` is a pack, returns its run in a temporary directory, without the inputs.
+pub(super) fn temporary(named: &Path) -> CommandResult<Option<TempDir>> {
+    let run = pack::is_pack(named).then(|| {
+        let run = tempfile::tempdir()?;
+        pack::unpack(File::open(named)?, run.path(), None).map(|()| run)
+    });
+    let failed = |error| PackError::Unpack(named.to_owned(), error);
+    Ok(run.transpose().map_err(failed)?)
 }
 
 fn unpack(file: &Path, runs: &Path, cache: Cache) -> io::Result<PathBuf> {
@@ -171,11 +177,14 @@ fn unpack(file: &Path, runs: &Path, cache: Cache) -> io::Result<PathBuf> {
     runs_directory::create(runs)?;
     fs::create_dir_all(&packs)?;
     let part = tempfile::tempdir_in(packs)?;
-    let unpacked = pack::unpack(File::open(file)?, part.path(), &store);
+    let unpacked = pack::unpack(File::open(file)?, part.path(), Some(&store));
     store.enforce_limit();
     unpacked?;
-    // One would name a socket of this host, and the other run scripts in its browser.
-    for name in [POINTER, "report.html"] {
+    if !is_run(part.path()) {
+        return Err(io::Error::other("it has no run"));
+    }
+    // They would name a socket of this host, count in its hunts, and run scripts in its browser.
+    for name in [POINTER, runs_directory::SHARD_FILE, "report.html"] {
         let _ = fs::remove_file(part.path().join(name));
     }
     match fs::rename(part.path(), &folder) {

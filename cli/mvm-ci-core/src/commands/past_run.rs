@@ -40,6 +40,8 @@ enum Refusal {
     Packed,
     #[error("could not use the recorded inputs: the run has kept none")]
     NoInputs,
+    #[error("could not use --kernel: the recorded images need the recorded kernel")]
+    Kernel,
     #[error(transparent)]
     Inputs(InputsError),
     #[error("could not run the pack, which is not trusted: it needs {0}")]
@@ -53,7 +55,9 @@ impl From<Refusal> for CommandError {
             Refusal::NoTest(_) | Refusal::Packed => {
                 "--test DIR sets the path of the test on this host"
             }
-            Refusal::NoInputs | Refusal::Inputs(_) => "--test DIR uses today's files instead",
+            Refusal::NoInputs | Refusal::Kernel | Refusal::Inputs(_) => {
+                "--test DIR uses today's files instead"
+            }
             Refusal::Untrusted(_) => "add --trust if you would run a program from its sender",
         };
         Self::new(if is_unfit { UNFIT } else { USAGE }, error).with_hint(hint)
@@ -95,7 +99,8 @@ impl PastRun {
     /// Opens a run directory, a pack, or the latest failed run of a directory.
     pub(super) fn open(named: &Path, lab: &RunArgs, how: Opening<'_>) -> CommandResult<PastRun> {
         let runs = &lab.runs.runs;
-        let folder = latest::run_folder(&pack::unpacked(named, runs)?, runs, how.json, how.fits)?;
+        let fits = |folder: &Path| latest::can_be_replayed(folder) && (how.fits)(folder);
+        let folder = latest::run_folder(&pack::unpacked(named, runs)?, runs, how.json, fits)?;
         let is_packed = folder.is_dir() && mvm_inputs::is_untrusted(&folder)?;
         let is_trusted = how.trust || !is_packed;
         let open = || RecordedInputs::open(&folder, is_trusted);
@@ -110,6 +115,9 @@ impl PastRun {
             None
         };
         if recorded.is_some() {
+            if lab.kernel.is_some() {
+                return Err(Refusal::Kernel.into());
+            }
             run::print_text(how.json, "using the run's recorded inputs\n")?;
         }
         Ok(PastRun {

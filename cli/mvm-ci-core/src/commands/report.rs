@@ -5,10 +5,13 @@ use std::{
     process::ExitCode,
 };
 
+use mvm_machine_core::path_variable;
+
 use crate::{cli::ReportArgs, command_error::CommandResult};
 
 pub(super) fn report(arguments: &ReportArgs) -> CommandResult<ExitCode> {
-    let path = mvm_report::write(&super::pack::unpacked_by_default(&arguments.run_folder)?)?;
+    let runs = path_variable::read(path_variable::RUNS).unwrap_or_else(|| "mvm-ci-runs".into());
+    let path = mvm_report::write(&super::pack::unpacked(&arguments.run_folder, &runs)?)?;
     writeln!(io::stdout(), "{}", path.display())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -75,9 +75,7 @@ enum CheckOutcome {
 }
 
 pub(super) fn check(flags: &CheckArgs) -> CommandResult<ExitCode> {
-    let paths = flags.histories.iter();
-    let paths = paths.map(|path| super::pack::unpacked_by_default(path));
-    let files = input::files(&paths.collect::<CommandResult<Vec<_>>>()?)?;
+    let files = input::files(&flags.histories)?;
     if let Some(path) = &flags.html {
         input::check_page_path(path, &files).map_err(|error| PageError {
             path: path.clone(),
@@ -86,7 +84,9 @@ pub(super) fn check(flags: &CheckArgs) -> CommandResult<ExitCode> {
     }
     let (mut documents, mut ends) = (Vec::new(), Vec::new());
     for path in &files {
-        let result = check_file(path, flags);
+        let packed = super::pack::temporary(path)?;
+        let history = packed.as_ref().map(|run| run.path().join(HISTORY_FILE));
+        let result = check_file(history.as_ref().unwrap_or(path), flags);
         let document = (flags.json || flags.html.is_some()).then(|| document(path, &result));
         if let Err(refusal) = &result {
             // Standard error may be closed.
