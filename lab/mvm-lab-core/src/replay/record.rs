@@ -146,6 +146,12 @@ impl OriginalRun {
         self.record.machines == other.record.machines && self.record.end == other.record.end
     }
 
+    /// Returns whether the inputs that both runs used are the same.
+    pub fn has_inputs_of(&self, other: &OriginalRun) -> bool {
+        let (mut own, others) = (self.record.inputs.iter(), &other.record.inputs);
+        own.all(|(name, hash)| others.get(name).is_none_or(|other| other == hash))
+    }
+
     /// Returns the virtual time at which it ended, unless it was killed.
     pub fn duration(&self) -> Option<Duration> {
         Some(Duration::from_nanos(self.record.end.as_ref()?.at_ns))

@@ -113,8 +113,19 @@ impl<'a> Confirmation<'a> {
         }
         self.note("failed; replaying it from the beginning, without saved states")?;
         let original = original.ok_or_else(|| CommandError::failed("it has no record"))?;
-        let (events, listener) = EventGate::create(Vec::new());
-        let replay = self.replay(original.clone(), folder, listener).await?;
+        let mut replayed = self.replay(&original, folder, Files::Current).await;
+        if !replayed
+            .as_ref()
+            .is_ok_and(|(replay, _)| is_comparable(replay, &original))
+            && self.interrupts.take().is_empty()
+        {
+            if let Ok((replay, _)) = replayed {
+                let _ = fs::remove_dir_all(&replay.folder);
+            }
+            self.note("had other files than today's; replaying it with those")?;
+            replayed = self.replay(&original, folder, Files::Recorded).await;
+        }
+        let (replay, events) = replayed?;
         let again = OriginalRun::read(&replay.folder)?;
         match again.as_ref().and_then(OriginalRun::is_exact) {
             Some(true) => {
@@ -152,28 +163,29 @@ impl<'a> Confirmation<'a> {
     /// Loads the test as `mvm-ci replay` does, so the replay adds nothing to the hunt's coverage.
     async fn replay(
         &self,
-        original: OriginalRun,
+        original: &OriginalRun,
         folder: &Path,
-        listener: Listener,
-    ) -> CommandResult<Report> {
+        files: Files,
+    ) -> CommandResult<(Report, Arc<Mutex<EventGate>>)> {
+        let (events, listener) = EventGate::create(Vec::new());
         let opening = Opening {
             test: None,
-            files: Files::Current,
+            files,
             trust: false,
             json: self.arguments.json,
             fits: |_| true,
         };
-        let root = PastRun::open(folder, &self.arguments.run, opening)?.root(&original, None)?;
+        let root = PastRun::open(folder, &self.arguments.run, opening)?.root(original, None)?;
         let command = vec!["replay".to_owned(), OWN_FOLDER.to_owned()];
         let options = RunOptions {
             runs: folder.parent().unwrap_or(folder).to_owned(),
             ..run::options(&self.arguments.run, command, listener)
         };
         let plan = Plan {
-            original: Some(original),
+            original: Some(original.clone()),
             ..Plan::default()
         };
-        root.run(options, plan).await
+        Ok((root.run(options, plan).await?, events))
     }
 
     fn note(&self, what: &str) -> CommandResult<()> {
@@ -187,6 +199,13 @@ impl<'a> Confirmation<'a> {
         let text = format!("episode {} {what}", self.number);
         self.events.lock().insert(Event::Warning { text });
     }
+}
+
+/// Returns whether a replay says anything about its episode, unlike one after a rebuild.
+fn is_comparable(replay: &Report, episode: &OriginalRun) -> bool {
+    let again = OriginalRun::read(&replay.folder).ok().flatten();
+    replay.verdict() != Verdict::Unfit
+        && again.is_none_or(|run| run.has_course_of(episode) || run.has_inputs_of(episode))
 }
 
 /// Gives the held events the report's conclusion, also in `events.jsonl`.

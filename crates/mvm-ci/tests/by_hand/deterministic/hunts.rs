@@ -101,6 +101,7 @@ fn episodes_branch_and_only_a_failure_that_replays_counts() {
 fn edits_during_a_hunt_confirm_a_failure_only_if_the_replay_runs() {
     for (edit, code, words) in [
         ("# comment", 1, "episode 2 failed again with the same steps"),
+        ("]", 1, "episode 2 failed again, and the replay is exact"),
         (
             "[",
             3,
@@ -116,6 +117,8 @@ os.chdir({:?})
 if os.path.exists("passed"):
     with open("topology.toml", "a") as topology:
         print({edit:?}, file=topology)
+    if {code} == 3:  # Its inputs cannot be kept.
+        os.mkdir(os.environ["out"] + "/inputs.json.part")
     assert False, "planted"
 open("passed", "w").close()
 "#,
