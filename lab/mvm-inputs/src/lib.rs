@@ -14,6 +14,6 @@ mod tree;
 
 pub use self::{
     index::{INDEX, Index, is_untrusted},
-    store::{Blob, INPUTS, RUN_BYTES_MAX, Store},
+    store::{Blob, INPUTS, OPENED, RUN_BYTES_MAX, Store},
     tree::{Entry, FileTree},
 };

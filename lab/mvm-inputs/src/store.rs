@@ -16,6 +16,12 @@ pub const INPUTS: Shelf = Shelf {
     name: "inputs",
     unused_max: None,
 };
+/// The shelf of the files that clients have opened, in runs that may yet pass.
+pub const OPENED: Shelf = Shelf {
+    name: "opened",
+    ..INPUTS
+};
+const OPENED_BYTES_MAX: u64 = 2 << 30;
 /// The limit for the inputs of one run.
 pub const RUN_BYTES_MAX: u64 = 4 << 30;
 /// The limit for the inputs of all runs.
@@ -49,17 +55,33 @@ impl Blob {
 #[derive(Clone, Debug)]
 pub struct Store {
     cache: Cache,
+    shelf: Shelf,
+    bytes_max: u64,
 }
 
 impl Store {
     /// Opens the store in `cache`.
     pub const fn new(cache: Cache) -> Store {
-        Store { cache }
+        Store {
+            cache,
+            shelf: INPUTS,
+            bytes_max: STORE_BYTES_MAX,
+        }
+    }
+
+    /// Opens a store that also finds the kept files, but whose additions never displace them.
+    pub const fn provisional(cache: Cache) -> Store {
+        Store {
+            cache,
+            shelf: OPENED,
+            bytes_max: OPENED_BYTES_MAX,
+        }
     }
 
     /// Returns the file of `blob`, which must not be changed, and marks it as used.
     pub fn path(&self, blob: &Blob) -> io::Result<PathBuf> {
-        let path = self.cache.find(INPUTS, &blob.0).map(|it| it.join(CONTENT));
+        let find = |shelf| Some(self.cache.find(shelf, &blob.0)?.join(CONTENT));
+        let path = find(INPUTS).or_else(|| find(self.shelf));
         path.filter(|path| path.is_file())
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "it is not in the cache"))
     }
@@ -90,13 +112,13 @@ impl Store {
 
     /// Removes the least recently used files beyond the store's limit.
     pub fn enforce_limit(&self) {
-        self.cache.shrink(&[INPUTS], STORE_BYTES_MAX);
+        self.cache.shrink(&[self.shelf], self.bytes_max);
     }
 
     /// Unlike [`Cache::entry`], this neither locks nor scans the shelf: a run has thousands of
     /// files.
     fn publish(&self, write: impl FnOnce(&Path) -> io::Result<Blob>) -> io::Result<Blob> {
-        let shelf = self.cache.root().join(INPUTS.name);
+        let shelf = self.cache.root().join(self.shelf.name);
         let mut private = DirBuilder::new();
         private.recursive(true).mode(0o700).create(&shelf)?;
         // It has the name of an entry, so the limit also removes what a killed process left.

@@ -6,7 +6,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use mvm_inputs::INPUTS;
+use mvm_inputs::{INPUTS, OPENED};
 use mvm_lab_core::{
     container::images::{self, Freshness, Image, Source},
     environment::{ReadyImage, build_images},
@@ -90,7 +90,11 @@ fn list(cache: &Cache, arguments: &ImageListArgs) -> CommandResult<ExitCode> {
         }
     }
     if !arguments.json {
-        let kept: u64 = cache.entries(&[INPUTS]).iter().map(|it| it.bytes).sum();
+        let kept: u64 = cache
+            .entries(&[INPUTS, OPENED])
+            .iter()
+            .map(|it| it.bytes)
+            .sum();
         if kept > 0 {
             writeln!(output, "{:.1} MiB of runs' kept inputs", mebibytes(kept))?;
         }
@@ -119,7 +123,7 @@ fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> CommandResult<ExitCode> {
         .map_or_else(storage::bytes_max, |gib| u64::from(gib) << 30);
     let mut freed = storage::shrink(cache, bytes_max);
     if arguments.keep == Some(0) {
-        let inputs = cache.shrink(&[INPUTS], 0);
+        let inputs = cache.shrink(&[INPUTS, OPENED], 0);
         freed.entries += inputs.entries;
         freed.bytes += inputs.bytes;
     }

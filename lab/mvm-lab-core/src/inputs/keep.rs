@@ -109,7 +109,11 @@ impl Writer<'_> {
                         .insert(".git: it may have credentials".to_owned());
                     None
                 } else {
-                    let add = |store: &Store| store.add(held.content(path)?);
+                    // A file that the store has already is not written again.
+                    let add = |store: &Store| match held.is_at(path).then(|| store.add_file(path)) {
+                        Some(Ok(blob)) if held.is_at(path) => Ok(blob),
+                        _ => store.add(held.content(path)?),
+                    };
                     self.add(path.display().to_string(), held.metadata.len(), add)
                 };
                 Kept::File(blob.or_else(|| held.is_at(path).then(|| self.hash(path).ok())?))
@@ -154,9 +158,9 @@ impl Writer<'_> {
     }
 
     fn stored(&mut self, name: String, blob: &Blob) {
-        let metadata = self.store.path(blob).and_then(fs::metadata);
-        let bytes = metadata.as_ref().map_or(0, fs::Metadata::len);
-        self.add(name, bytes, |_| metadata.map(|_| blob.clone()));
+        let path = Store::provisional(self.cache.clone()).path(blob);
+        let bytes = path.iter().flat_map(fs::metadata).map(|it| it.len()).sum();
+        self.add(name, bytes, |store| store.add_file(&path?));
     }
 
     fn add(
