@@ -115,6 +115,11 @@ impl Run {
         self.inputs.host_file(path)
     }
 
+    /// Keeps a file that the script has opened. With recorded inputs, warns if it is today's.
+    pub fn note_opened(&self, path: &Path) {
+        self.inputs.note_opened(path);
+    }
+
     /// Returns whether the run's inputs may use the host, unlike those of a stranger's pack.
     pub fn is_trusted(&self) -> bool {
         self.lab.common.environment.is_trusted()

@@ -48,6 +48,7 @@ def main(arguments: List[str]) -> int:
         repl.run(engine, names)
         result = {}
     else:
+        engine.watch_files()
         if seed is not None:
             engine.watch_modules(path)
         result = {**script.run(path, names), "thread_errors": thread_errors}

@@ -38,8 +38,14 @@ pub(crate) type Answer<'a, 's> = &'a (dyn Fn(Value) -> BoxFuture<'s, RequestResu
 pub(crate) fn answer<'s>(
     session: &'s ScriptSession<'_>,
     attempt: Option<&'s ScriptAttempt<'_>>,
-    ask: Value,
+    mut ask: Value,
 ) -> BoxFuture<'s, RequestResult> {
+    // A request of their own would give a replay that opens other files more turns.
+    if let Some(Value::Array(paths)) = ask.as_object_mut().and_then(|ask| ask.remove("opened")) {
+        for path in paths.iter().filter_map(Value::as_str) {
+            session.run.note_opened(path.as_ref());
+        }
+    }
     Box::pin(async move {
         match attempt {
             Some(attempt) => attempt.answer(session, ask).await,

@@ -85,8 +85,14 @@ impl Capture {
                 && let Driver::Clients(section) = &workload.driver
                 && let ClientPlan::Program(words) = &section.client
             {
-                for word in words.iter().filter(|word| !word.starts_with('/')) {
-                    capture.add_program(&section.folder.join(word), &section.folder);
+                // Also for `sh -c "./client -v"`, `--config=a.json` and `python3 -m pkg.client`.
+                let parts = words.iter().flat_map(|word| word.split([' ', ':', '=']));
+                for word in parts.chain(words.iter().map(String::as_str)) {
+                    let module = word.replace('.', "/");
+                    let names = [word.into(), format!("{module}.py"), module + "/__main__.py"];
+                    for name in names.iter().filter(|name| !name.starts_with('/')) {
+                        capture.add_program(&section.folder.join(name), &section.folder);
+                    }
                 }
             }
         }
@@ -119,7 +125,19 @@ impl Capture {
         }
     }
 
-    /// Adds a program, and the files below its directory and `root` that its text names: modules by
+    /// Adds a file that the script has opened, unless it is hidden or outside the checkout: such a
+    /// file may have credentials, and a replay would not look for it among the kept ones.
+    pub(super) fn add_opened(&mut self, file: &Path) {
+        let directory = self.test.directory();
+        let checkout = directory.ancestors().find(|it| it.join(".git").exists());
+        let root = checkout.or(directory.parent()).unwrap_or(directory);
+        let name = file.strip_prefix(directory).or(file.strip_prefix(root));
+        if name.is_ok_and(|name| name.iter().all(|it| it.as_encoded_bytes()[0] != b'.')) {
+            self.add_source(file);
+        }
+    }
+
+    /// Adds a program, and the files around it and `root` that its text names: modules by
     /// their stems, and other files in strings. Unrelated files must not get into a pack.
     fn add_program(&mut self, program: &Path, root: &Path) {
         if !program.is_file() || self.sources.contains_key(program) {
@@ -139,6 +157,9 @@ impl Capture {
         let words = BTreeSet::from_iter(words.chain(["__init__"]).chain(strings.iter().copied()));
         let mut visited = BTreeSet::from_iter(self.rules.excluded.iter().map(|it| resolve(it)));
         let mut open = vec![root.to_owned(), program.with_file_name("")];
+        if strings.contains("..") || words.contains("parents") || text.contains("parent.parent") {
+            open.extend(root.parent().map(Path::to_owned));
+        }
         // `--runs` may be the test's own directory.
         visited.remove(root);
         while let Some(directory) = open.pop() {
@@ -182,7 +203,7 @@ fn stamp(metadata: &Metadata) -> (u64, Option<SystemTime>) {
     (metadata.len(), metadata.modified().ok())
 }
 
-fn resolve(path: &Path) -> PathBuf {
+pub(super) fn resolve(path: &Path) -> PathBuf {
     let resolved = Path::new(".").join(path).canonicalize();
     resolved.unwrap_or_else(|_| path.to_owned())
 }

@@ -72,7 +72,7 @@ pub struct RecordedInputs {
     pub(super) host: Arc<RecordedHost>,
     working_directory: PathBuf,
     sources: KeptFiles,
-    tree: PathGuard,
+    pub(super) tree: PathGuard,
     _leases: Vec<Lease>,
 }
 

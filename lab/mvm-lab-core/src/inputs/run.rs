@@ -8,13 +8,13 @@ use std::{
     time::SystemTime,
 };
 
-use mvm_inputs::{FileTree, Index};
-use mvm_text::listed;
+use mvm_inputs::{Entry, FileTree, Index};
+use mvm_text::{listed, quoted};
 use mvm_topology::Member;
 use parking_lot::Mutex;
 
 use super::{
-    capture::{Capture, resolve_parent},
+    capture::{Capture, resolve, resolve_parent},
     keep::keep,
     manifest::{Kept, Manifest, TestFiles, has_content, is_of_git},
     recorded::{Reader, RecordedInputs},
@@ -139,15 +139,63 @@ impl RunInputs {
         if let Some(capture) = &mut *self.capture.lock() {
             capture.add_source(&resolve_parent(path));
         }
-        let modified = path.metadata().and_then(|metadata| metadata.modified());
         match &self.inputs {
-            // A newer file is the script's own work.
-            Inputs::Recorded(recorded) if !modified.is_ok_and(|time| time > self.began) => {
-                recorded.find(&resolve_parent(path))
+            Inputs::Recorded(recorded) if !self.is_new(path) => {
+                let kept = recorded.find(&resolve_parent(path));
+                self.note_opened(kept.as_deref().unwrap_or(path));
+                kept
             }
             Inputs::None | Inputs::Live { .. } | Inputs::Recorded(_) => None,
         }
         .unwrap_or_else(|| path.to_owned())
+    }
+
+    /// See [`Run::note_opened`](crate::scenario::Run::note_opened).
+    pub(crate) fn note_opened(&self, path: &Path) {
+        let path = resolve_parent(path);
+        if !path.exists() || self.is_new(&path) {
+            return;
+        }
+        if let Some(capture) = &mut *self.capture.lock() {
+            capture.add_opened(&path);
+        } else if let Inputs::Recorded(recorded) = &self.inputs
+            && !resolve(&path).starts_with(resolve(recorded.tree.path()))
+        {
+            let key = |path: &Path| recorded.host.cache.file_key(path).ok();
+            if recorded
+                .find(&path)
+                .is_none_or(|kept| key(&kept) != key(&path))
+            {
+                warn_of_todays(quoted(resolve(&path).display()).to_string());
+            }
+        }
+    }
+
+    /// Warns if the clients of a deterministic run have opened a file that its record lacks.
+    pub(crate) fn note_client_file(&self, path: &Path, entry: &Entry) {
+        if let Some(recorded) = self.recorded_client_files()
+            && entry.blob().is_some()
+            && entry.blob() != recorded.get(path).and_then(Entry::blob)
+            && !path.starts_with("/usr/lib")
+        {
+            warn_of_todays(quoted(path.display()).to_string());
+        }
+    }
+
+    /// Warns that a record cannot confine a client on the host.
+    pub(crate) fn note_host_client(&self) {
+        if let Inputs::Recorded(_) = self.inputs {
+            warn_of_todays(
+                "files where its client opens an absolute path, or one that inputs.json lacks"
+                    .into(),
+            );
+        }
+    }
+
+    /// Returns whether a file is the script's own work.
+    fn is_new(&self, path: &Path) -> bool {
+        let modified = path.metadata().and_then(|metadata| metadata.modified());
+        modified.is_ok_and(|time| time > self.began)
     }
 
     /// Keeps the host's inputs. Returns a warning if any were not kept.
@@ -164,6 +212,16 @@ impl RunInputs {
             Err(error) => error.to_string(),
         };
         Some(format!("could not keep all inputs of this run: {why}"))
+    }
+}
+
+/// Warns once for each command, since those that make many runs do not show their events.
+fn warn_of_todays(files: String) {
+    static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut warned = WARNED.lock();
+    if warned.len() < NAMES_MAX && !warned.contains(&files) {
+        tracing::warn!("despite its recorded inputs, this run reads today's {files}");
+        warned.insert(files);
     }
 }
 

@@ -47,6 +47,8 @@ fn kept(bytes_max: u64) -> Fixture {
         ("lib/steps.py", "open(here / 'rows.csv')"),
         ("rows.csv", ""),
         ("private.py", ""),
+        ("read", ""),
+        (".netrc", ""),
         ("copied/.git/config", "token"),
     ] {
         fs::create_dir_all(test.join(name).parent().unwrap()).unwrap();
@@ -58,6 +60,9 @@ fn kept(bytes_max: u64) -> Fixture {
     };
     let mut capture = Capture::of(files, CopyRules::default());
     capture.add_source(&test.join("copied"));
+    for opened in ["read", ".netrc", "/etc/passwd"] {
+        capture.add_opened(&test.join(opened));
+    }
     fs::write(test.join("program"), "rebuilt").unwrap();
     let cache = Cache::at(folder.path().join("cache")).unwrap();
     let mut writer = Writer::new(&cache, bytes_max);
@@ -99,7 +104,7 @@ fn a_run_keeps_the_files_that_it_began_with_and_no_others() {
         .filter_map(|it| it.rsplit('/').next());
     assert_eq!(
         Vec::from_iter(names).join(" "),
-        "__init__.py steps.py program rows.csv test.py topology.toml"
+        "__init__.py steps.py program read rows.csv test.py topology.toml"
     );
     for is_own in [true, false] {
         let test = kept.extract(is_own).unwrap();

@@ -2,16 +2,19 @@
 
 A request is {"id": N, "ask": {AREA: {VERB: ARGUMENTS}}}, its response {"id": N, "value": ...} or
 {"id": N, "error": {"kind", "message", "evidence"}}. Several threads may send requests at once.
-After Ctrl-C, {"cancel": N} cancels a pending request.
+After Ctrl-C, {"cancel": N} cancels a pending request. Beside AREA, "opened" lists the files that the
+script has read since its last request.
 """
 
 import json
 import os
 import socket
+import sys
 import threading
 from concurrent.futures import Future, wait
 from contextlib import suppress
-from typing import Any, Callable, Dict, Optional
+from importlib.util import source_from_cache
+from typing import Any, Callable, Dict, Optional, Set, Tuple
 
 from mvm_ci_driver import evidence
 from mvm_ci_driver.errors import MachineError, RequestedAssertionFailed
@@ -38,6 +41,7 @@ class Engine:
         self._sending = threading.Lock()
         self._waiting: Dict[int, "Future[Any]"] = {}
         self._next = 0
+        self._opened: Set[str] = set()
         self._gone: Optional[str] = None
         # Changes with each move of `mvm-ci debug`. Each copy numbers its own faults and commands.
         self.copy: int = 0
@@ -48,6 +52,22 @@ class Engine:
 
     def _listen(self) -> None:
         threading.Thread(target=self._read, daemon=True).start()
+
+    def watch_files(self) -> None:
+        """Reports the files that are read from now on, other than those of the system and Python."""
+        driver, library = os.path.dirname(os.path.dirname(__file__)), os.path.dirname(os.__file__)
+        ignored = ("/etc/", "/proc/", "/sys/", "/usr/lib/", "/usr/share/", driver, library)
+
+        def audit(event: str, arguments: Tuple[Any, ...]) -> None:
+            if event == "open" and arguments[2] & os.O_ACCMODE == os.O_RDONLY:
+                with suppress(OSError, TypeError, ValueError):
+                    path = os.path.abspath(os.fsdecode(arguments[0]))
+                    path = source_from_cache(path) if "/__pycache__/" in path else path
+                    is_installed = "/site-packages/" in path or "/dist-packages/" in path
+                    if not is_installed and not path.startswith(ignored) and os.path.isfile(path):
+                        self._opened.add(path)
+
+        sys.addaudithook(audit)
 
     def check_copy(self, copy: int, handle: object) -> None:
         """Refuses the handle of a discarded copy, whose number may now mean something else."""
@@ -72,8 +92,9 @@ class Engine:
             self._next += 1
             number = self._next
             self._waiting[number] = future
+            opened = [self._opened.pop() for _ in range(len(self._opened))]
         try:
-            self._send({"id": number, "ask": {area: what}})
+            self._send({"id": number, "ask": {area: what, "opened": opened} if opened else {area: what}})
             self._await(future, meanwhile)
             return future.result()
         except BaseException:
