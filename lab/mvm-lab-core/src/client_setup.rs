@@ -8,6 +8,7 @@ use std::{
 };
 
 use mvm_share::HostFiles;
+use mvm_text::listed;
 use serde::{Deserialize, Serialize};
 
 /// The host's variables that locate interpreters and libraries.
@@ -37,6 +38,9 @@ pub struct ClientSetup {
     /// The directories that the clients of a deterministic run found.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) visited: BTreeSet<PathBuf>,
+    /// The permissions of the files that they found.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) modes: BTreeMap<PathBuf, u32>,
 }
 
 impl ClientSetup {
@@ -50,7 +54,7 @@ impl ClientSetup {
             command: command.to_vec(),
             directory: directory.into_owned().into(),
             variables: VARIABLES.iter().filter_map(variable).collect(),
-            visited: BTreeSet::new(),
+            ..ClientSetup::default()
         }
     }
 
@@ -71,6 +75,21 @@ impl ClientSetup {
             }
         }
         changes
+    }
+
+    /// Says which value these clients get of each variable that differs from that of `earlier`.
+    pub(crate) fn describe_variables(&self, earlier: &ClientSetup) -> Option<String> {
+        let choices = Vec::from_iter(VARIABLES.into_iter().filter_map(|name| {
+            let today = env::var(name).ok();
+            let is_todays = |setup: &ClientSetup| setup.variables.get(name) == today.as_ref();
+            let whose = if is_todays(self) {
+                "this shell's"
+            } else {
+                "the recorded"
+            };
+            (!is_todays(earlier)).then(|| format!("{whose} {name}"))
+        }));
+        (!choices.is_empty()).then(|| format!("clients get {}", listed(choices)))
     }
 
     /// Returns whether `today` has the same command, and these variables still find what it needs.
@@ -132,6 +151,7 @@ impl ClientSetup {
         }
         let mut files = HostFiles {
             moves,
+            modes: self.modes.clone(),
             ..HostFiles::default()
         };
         // A search must pass the same directories, also those in which it found nothing.
@@ -190,6 +210,9 @@ mod tests {
         let adopted = |earlier| setup("/new/a", "/u/bob", "/usr/bin").adopt(Some(&earlier));
         assert_eq!(adopted(earlier.clone()), ["PATH=/new/bin:/bin"]);
         assert!(adopted(setup("/old/a", "/u/ann", "/gone")).is_empty());
+        let said = |used: &ClientSetup| used.describe_variables(&earlier).unwrap();
+        assert!(said(&earlier).contains("the recorded PATH"));
+        assert!(said(&ClientSetup::current(&[], Path::new("."))).contains("this shell's PATH"));
         let command = vec!["ls".into()];
         assert!(adopted(ClientSetup { command, ..earlier }).is_empty());
     }

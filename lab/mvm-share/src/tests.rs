@@ -8,7 +8,7 @@ use std::{
     sync::mpsc,
 };
 
-use mvm_inputs::FileTree;
+use mvm_inputs::{Entry, FileTree, INPUTS};
 use mvm_machine_core::cache::Cache;
 use rustix::{
     fs::{FileType, OFlags},
@@ -470,6 +470,7 @@ fn visit(cache: &Path, checkout: Option<&Path>, recorded: &FileTree, names: &[&s
         recorded: recorded.clone(),
         host: checkout.map(|checkout| HostFiles {
             moves: [("/ci".into(), checkout.into())].into(),
+            modes: [("/ci/a.py".into(), 0o644)].into(),
             ..HostFiles::default()
         }),
     };
@@ -510,6 +511,7 @@ fn clients_get_the_same_replies_from_another_checkout_and_from_a_record() {
         fs::write(checkout.join("a.py"), "first").unwrap();
         fs::set_permissions(checkout.join("a.py"), fs::Permissions::from_mode(mode)).unwrap();
         fs::write(checkout.join("late"), "late").unwrap();
+        fs::set_permissions(checkout.join("late"), fs::Permissions::from_mode(mode)).unwrap();
         symlink(old.join("late"), checkout.join("link")).unwrap();
     }
     for product in ["__pycache__", "mvm-ci-runs", "a.mvmpack"] {
@@ -529,4 +531,17 @@ fn clients_get_the_same_replies_from_another_checkout_and_from_a_record() {
     assert_eq!(trusted.replies.last(), Some(&Ok(b"late".to_vec())));
     let untrusted = visit(&cache, None, &first.seen, &["unlisted", "late"]);
     assert_eq!(untrusted.missed, [Path::new("/ci/late")]);
+    assert!(matches!(
+        trusted.seen[Path::new("/ci/late")],
+        Entry::File { mode: 0o644, .. }
+    ));
+    assert!(
+        !cache.join(INPUTS.name).exists(),
+        "only a failure keeps them"
+    );
+
+    fs::remove_dir_all(&cache).unwrap();
+    fs::write(old.join("a.py"), "other").unwrap();
+    let evicted = visit(&cache, Some(&old), &first.seen, &names);
+    assert_eq!(evicted.missed, [Path::new("/ci/a.py")]);
 }

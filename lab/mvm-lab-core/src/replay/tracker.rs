@@ -181,8 +181,10 @@ impl ReplayTracker {
             self.note(format!("the list of files in {shown}"), &hash.finish());
         }
         let state = &mut *self.state.lock();
-        if let (Entry::Directory, Some(setup)) = (&entry, &mut state.record.client_setup) {
-            setup.visited.insert(path.clone());
+        match (&entry, &mut state.record.client_setup) {
+            (Entry::Directory, Some(setup)) => _ = setup.visited.insert(path.clone()),
+            (Entry::File { mode, .. }, Some(setup)) => _ = setup.modes.insert(path.clone(), *mode),
+            _ => {}
         }
         state.client_files.insert(path, entry);
     }

@@ -71,13 +71,25 @@ impl ClientMachine {
         own_program: &Path,
         earlier: Option<&ClientSetup>,
     ) -> Outcome<Option<ClientMachine>> {
+        let announce = |setup: &ClientSetup| {
+            if let Some(text) = earlier.and_then(|earlier| setup.describe_variables(earlier)) {
+                run.recorder.record(Event::Note { text });
+            }
+        };
         let Some(tracker) = run.tracker.clone() else {
+            if let ClientPlan::Program(words) = &section.client {
+                let mut setup = ClientSetup::current(words, &section.folder);
+                setup.adopt(earlier);
+                announce(&setup);
+                run.inputs.note_host_client();
+            }
             return Ok(None);
         };
         let recorded = run.inputs.recorded_client_files();
         let (setup, mut host) = choose_setup(section, earlier, recorded.is_some());
         let is_built_in = matches!(section.client, ClientPlan::BuiltIn(_));
         if !is_built_in {
+            announce(&setup);
             tracker.note_client_setup(&setup);
         }
         let folder = run.folder.path().canonicalize();
@@ -149,12 +161,15 @@ impl ClientMachine {
         agent.set_clock().await?;
         let mut serving = JoinSet::new();
         let (share, recorder) = (running.share_stream(), run.recorder.clone());
-        // Runs that pass add their clients' files to the store, too.
+        let inputs = Arc::clone(&run.inputs);
         let (kept, reporter) = (Cache::for_user()?, recorder.clone());
-        let store = Store::new(kept.clone());
+        let store = Store::provisional(kept.clone());
         mvm_clock::blocking(move || store.enforce_limit()).await?;
         let view = HostView::new(sources, kept, move |path, entry| match entry {
-            Some(entry) => tracker.note_client_file(path, entry),
+            Some(entry) => {
+                inputs.note_client_file(&path, &entry);
+                tracker.note_client_file(path, entry);
+            }
             None => {
                 let path = quoted(path.display());
                 let text = format!("a client needed {path}, which was not recorded or has changed");

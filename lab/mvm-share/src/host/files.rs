@@ -13,10 +13,10 @@ use rustix::{
 };
 
 const BYTECODE: &str = "__pycache__";
-/// Files in these directories come from packages, so their permissions follow no user's umask.
+/// Files in these directories come from packages.
 const SYSTEM: [&str; 5] = ["/etc", "/lib", "/usr/lib", "/usr/lib64", "/usr/share"];
-/// The endings of the names that mvm-ci and git add to a test's directory.
-const PRODUCTS: [&str; 4] = ["mvm-ci-runs", ".mvmpack", ".regression.json", ".git"];
+/// The endings of the names that mvm-ci adds to a test's directory.
+const PRODUCTS: [&str; 3] = ["mvm-ci-runs", ".mvmpack", ".regression.json"];
 
 /// The host's files, at the paths that clients know them by.
 #[derive(Debug, Default)]
@@ -25,6 +25,8 @@ pub struct HostFiles {
     pub moves: BTreeMap<PathBuf, PathBuf>,
     /// Directories that clients see even if the host lacks them.
     pub directories: BTreeSet<PathBuf>,
+    /// The permissions of files in an earlier run, which hide the umask of today's checkout.
+    pub modes: BTreeMap<PathBuf, u32>,
     /// Directories of the host that listings omit, because they have this run.
     pub unlisted: Vec<PathBuf>,
 }
@@ -41,7 +43,7 @@ impl HostFiles {
         if self.directories.contains(path) {
             return Ok(Entry::Directory);
         }
-        describe(&self.locate(path), path)
+        describe(&self.locate(path), self.modes.get(path).copied())
     }
 
     pub(super) fn list(&self, path: &Path) -> Result<BTreeMap<String, u32>, Errno> {
@@ -64,14 +66,15 @@ impl HostFiles {
 
     fn is_unlisted(&self, name: &str, file: &PathBuf) -> bool {
         PRODUCTS.iter().any(|ending| name.ends_with(ending))
+            || name == ".git"
             || self.unlisted.contains(file)
             || file.join("latest/run").is_symlink()
             || is_local_bytecode(file)
     }
 }
 
-/// Returns the entry for the host's `file`, which clients see at `path`.
-pub(super) fn describe(file: &Path, path: &Path) -> Result<Entry, Errno> {
+/// Returns the entry for the host's `file`. It has the `earlier` mode, if a umask explains that.
+pub(super) fn describe(file: &Path, earlier: Option<u32>) -> Result<Entry, Errno> {
     let stat = match lstat(file) {
         // Another user's home looks the same whether it is private or on another host.
         Err(Errno::NOENT | Errno::ACCESS | Errno::NOTDIR) => return Ok(Entry::Absent),
@@ -87,22 +90,14 @@ pub(super) fn describe(file: &Path, path: &Path) -> Result<Entry, Errno> {
         FileType::Directory => Entry::Directory,
         FileType::Symlink => Entry::Link(readlink(file, [])?.to_string_lossy().into_owned().into()),
         FileType::RegularFile if access(file, Access::READ_OK).is_ok() => Entry::File {
-            mode: match stat.st_mode {
-                mode if is_of_system(path) => mode & 0o755,
-                mode if mode & 0o100 != 0 => 0o755,
-                // Clients run as root, and some refuse a key that others can read.
-                _ => 0o600,
-            },
+            mode: (earlier.filter(|mode| (mode ^ stat.st_mode) & 0o100 == 0))
+                .unwrap_or(stat.st_mode & 0o755),
             size: stat.st_size.cast_unsigned(),
             mtime: if has_bytecode { stat.st_mtime } else { epoch },
             blob: None,
         },
         kind => Entry::Unreadable(kind.as_raw_mode()),
     })
-}
-
-fn is_of_system(path: &Path) -> bool {
-    SYSTEM.iter().any(|system| path.starts_with(system))
 }
 
 fn is_local_bytecode(file: &Path) -> bool {
@@ -113,6 +108,6 @@ fn is_local_bytecode(file: &Path) -> bool {
 fn is_installed(file: &Path) -> bool {
     let directories = file.ancestors().skip(1).flat_map(fs::read_dir);
     let mut names = directories.flatten().flatten().map(|it| it.file_name());
-    is_of_system(file)
+    SYSTEM.iter().any(|system| file.starts_with(system))
         || names.any(|name| name == "os.py" || name.as_encoded_bytes().ends_with(b".dist-info"))
 }

@@ -28,7 +28,7 @@ pub const OWN_PROGRAM: &str = "/mvm-ci";
 const HANDLES_MAX: usize = 8192;
 /// Bounds the memory that a guest's lookups take.
 const ENTRIES_MAX: usize = 1 << 20;
-/// A larger file is only hashed, so that it does not displace the inputs of other runs.
+/// A larger file is only hashed.
 const KEPT_BYTES_MAX: u64 = 1 << 30;
 
 /// The sources of a [`HostView`], in the order in which it asks them.
@@ -140,7 +140,7 @@ impl HostView {
 
     fn entry(&mut self, path: &Path) -> Result<Entry, Errno> {
         if let Some(program) = self.own_program(path) {
-            return files::describe(program, path);
+            return files::describe(program, Some(0o755));
         }
         if let Some(entry) = self.seen.get(path) {
             return Ok(entry.clone());
@@ -190,7 +190,7 @@ impl HostView {
         let Entry::File { size, blob, .. } = &mut entry else {
             return Err(Errno::ACCESS);
         };
-        let store = Store::new(self.cache.clone());
+        let store = Store::provisional(self.cache.clone());
         let recorded = self.sources.recorded.get(path).and_then(Entry::blob);
         let known = blob.as_ref().or(recorded);
         let kept = known.and_then(|blob| Some((store.path(blob).ok()?, blob.clone())));
@@ -200,7 +200,8 @@ impl HostView {
             (file.metadata().ok()).filter(|now| now.is_file() && now.len() == *size)?;
             let added = (*size <= KEPT_BYTES_MAX).then(|| store.add_file(&file).ok());
             let hashed = || self.cache.file_key(&file).ok()?.try_into().ok();
-            let blob = added.flatten().or_else(hashed)?;
+            let blob = added.flatten().or_else(hashed);
+            let blob = blob.filter(|blob| known.is_none_or(|known| known == blob))?;
             Some((store.path(&blob).unwrap_or(file), blob))
         });
         let (file, content) = found.ok_or_else(|| self.miss(path))?;
