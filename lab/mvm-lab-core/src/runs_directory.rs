@@ -14,8 +14,8 @@ pub const SHARD_FILE: &str = "shard.json";
 /// The content of `.gitignore`, which also marks the directory as the lab's.
 const IGNORE: &str = "# Created by mvm-ci.\n*\n";
 
-/// Creates the directory, and its `.gitignore` unless it has files of the user or is the working
-/// directory. Returns whether it has that file now.
+/// Creates the directory, and its `.gitignore` unless it is the user's: the working directory, or
+/// one with other files and not the default name. Returns whether it is the lab's.
 pub fn create(runs: &Path) -> io::Result<bool> {
     fs::create_dir_all(runs)?;
     let ignore = runs.join(".gitignore");
@@ -26,10 +26,15 @@ pub fn create(runs: &Path) -> io::Result<bool> {
                     .iter()
                     .any(|file| path.join(file).exists())
     };
-    if entries(runs).all(is_ours) && runs.canonicalize()? != std::env::current_dir()? {
+    let is_own = (runs.ends_with("mvm-ci-runs") || entries(runs).all(is_ours))
+        && runs.canonicalize()? != std::env::current_dir()?;
+    if is_own && !ignore.exists() {
         fs::write(&ignore, IGNORE)?;
     }
-    Ok(fs::read_to_string(ignore).is_ok_and(|text| text == IGNORE))
+    // A link must not go stale when the user edits that file.
+    Ok(is_own
+        || runs.join("latest/run").is_symlink()
+        || fs::read_to_string(ignore).is_ok_and(|text| text == IGNORE))
 }
 
 /// Points `latest/run` to a run that has ended. With a word for its `failure`, it also becomes
@@ -96,6 +101,7 @@ mod tests {
         let target = |link| fs::read_link(runs.join(link)).unwrap_or_default();
         let targets = || ["latest/run", "latest/failure", "failed/a-crash"].map(target);
         add(runs, "a", Some("crash"));
+        fs::remove_file(runs.join(".gitignore")).unwrap();
         add(runs, "b", None);
         assert_eq!(targets(), ["../b", "../a", "../a"].map(PathBuf::from));
         fs::remove_dir_all(runs.join("a")).unwrap();
@@ -103,7 +109,6 @@ mod tests {
         fs::write(runs.join("shard").join(SHARD_FILE), "").unwrap();
         add(runs, "shard/c", None);
         assert_eq!(targets(), ["../shard/c", "", ""].map(PathBuf::from));
-        assert!(runs.join(".gitignore").exists());
     }
 
     #[test]
