@@ -50,6 +50,11 @@ impl CommandOutcome {
         };
         outcome
             .with_folder(&report.folder)
+            .with("duration_ms", Some(report.duration_ms).filter(|ms| *ms > 0))
+            .with(
+                "properties",
+                Some(&report.properties).filter(|it| !it.is_empty()),
+            )
             .with("exact", run.and_then(|run| run.is_exact()))
             .with("regression", report.attachments.get("regression"))
     }
