@@ -2,7 +2,7 @@
 
 use mvm_lab_core::scenario::Run;
 use mvm_script::ScriptError;
-use mvm_suite::{Guards, LoadError, Test, TestBody, Wanted, workload_of};
+use mvm_suite::{Guards, LoadError, Test, TestBody, Wanted, regression::Regression, workload_of};
 use mvm_text::duration::show;
 use mvm_verdict::{Code, Evidence};
 
@@ -80,7 +80,10 @@ pub fn test_topology(topology: impl Into<Topology>) {
 fn run_topology(topology: &Topology) {
     let (definition, mut request) = or_panic(topology.load());
     request.test = topology.replay_path().unwrap_or_else(rust_test_name);
-    let warnings = definition.warnings.clone();
+    let mut warnings = definition.warnings.clone();
+    if topology.replay_path().is_some() && !Regression::find(request.test.as_ref()).is_empty() {
+        warnings.push("only `mvm-ci test` runs the regression tests of this topology".to_owned());
+    }
     let names_script = definition.topology.script.path.is_some();
     let reread = |selection: &_| topology.load_commands(selection);
     let test = match Test::load(definition, request, Wanted::Any, &reread) {

@@ -22,7 +22,7 @@ use serde_json::Value;
 use crate::{
     checker::run_settings,
     coverage::Coverage,
-    faults::{Action, PlannedFault, Target},
+    faults::{Action, FaultLayer, PlannedFault, Target},
     load::Dequeues,
     spec::{Request, Source, Spec},
     totals::RunTotals,
@@ -363,15 +363,24 @@ impl Record {
     /// Returns a fault of `planned` that this run lacks. Most faults of each kind must have
     /// happened, and most of those for the leader must have hit it.
     pub fn missed_fault(&self, planned: &Record) -> Option<PlannedFault> {
+        // Damage stays on its machine, and during an outage any machine may lead.
+        let can_aim = |fault: &PlannedFault| {
+            let earlier = planned.faults.iter().take_while(|it| *it != fault);
+            let mut in_force = earlier.filter(|it| it.end_ms() > fault.at_ms);
+            fault.target == Target::Leader
+                && !fault.action.damages()
+                && in_force.all(|it| it.action.layer() == FaultLayer::Degradation)
+        };
         let missed = planned.faults.iter().find(|fault| {
-            let kind = fault.action.kind();
-            let is_alike = |other: &&PlannedFault| {
-                other.action.kind() == kind
-                    && (fault.target != Target::Leader || other.target == Target::Leader)
+            let (kind, aims) = (fault.action.kind(), can_aim(fault));
+            let is_alike = |it: &&PlannedFault| {
+                it.action.kind() == kind && (!aims || it.target == Target::Leader)
             };
-            let count = |record: &Record| record.faults.iter().filter(is_alike).count();
+            let wanted = planned.faults.iter().filter(is_alike);
+            let wanted = wanted.filter(|it| !aims || can_aim(it)).count();
             let mut left_out = self.coverage.iter().flat_map(|it| &it.left_out);
-            2 * count(self) <= count(planned) || left_out.any(|it| it.kind == kind)
+            2 * self.faults.iter().filter(is_alike).count() <= wanted
+                || left_out.any(|it| it.kind == kind)
         });
         let change = planned
             .leader_fault()

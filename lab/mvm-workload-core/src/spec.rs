@@ -310,6 +310,21 @@ impl Spec {
         repeat(faults, rounds, &self.sites)
     }
 
+    /// Returns the number of servers.
+    pub fn server_count(&self) -> usize {
+        self.machines.len()
+    }
+
+    /// Returns why the topology no longer allows a saved fault, which a replay injects anyway.
+    pub fn why_forbidden(&self, fault: &PlannedFault) -> Option<String> {
+        let kind = fault.action.kind();
+        let mut hit = fault.machines.iter().flat_map(|it| self.sites.machine(it));
+        // Operator faults are checked when the client has declared them.
+        let site = hit.find(|site| !kind.is_operator_fault() && !site.kinds.contains(&kind))?;
+        let spared = format!("the topology spares {} from {kind}", site.machine);
+        Some(site.omitted.get(&kind).cloned().unwrap_or(spared))
+    }
+
     /// Returns the planner's input for these fault kinds.
     pub(crate) fn shape(&self, sites: &Sites, kinds: &[NemesisKind], boots_slowly: bool) -> Shape {
         Shape {

@@ -4,16 +4,24 @@ use std::{fs, time::Instant};
 
 use mvm_clock::derive_seed;
 use mvm_lab_core::runner::RunOptions;
-use mvm_suite::regression::{Race, Regression, Series, candidates, runs_needed};
+use mvm_suite::{
+    hunt::directories::has_failed,
+    regression::{Race, Regression, Series, candidates, runs_needed},
+};
 use mvm_text::counted;
 use mvm_verdict::Verdict;
-use mvm_workload_core::{record::Record, shrink::Tally, spec::Spec};
+use mvm_workload_core::{
+    record::{RECORD_FILE, Record},
+    shrink::Tally,
+    spec::Spec,
+};
 use serde_json::json;
 
 use super::{
     fresh_runs::FreshRuns,
     latest,
     past_run::{Files, Opening, PastRun},
+    replay::confirming,
     result::CommandOutcome,
     run,
 };
@@ -29,31 +37,38 @@ const RUNS_MIN: u32 = 3;
 const FAILURES_WANTED: u32 = 10;
 
 pub(super) async fn regress(arguments: RegressArgs) -> CommandResult<CommandOutcome> {
-    let past = open(&arguments)?;
-    let record = past.record()?;
-    if !record.has_failure() {
-        return Err(refusal(USAGE, "the run's workload did not fail"));
-    }
+    let (past, hint) = open(&arguments)?;
+    let record = match past.record() {
+        Ok(record) if record.has_failure() => record,
+        Err(error) if !has_failed(&past.folder) || past.folder.join(RECORD_FILE).exists() => {
+            return Err(error.into());
+        }
+        _ => return Err(refusal(USAGE, "no workload failed").with_hint(confirming(&past))),
+    };
     let test = past.test_path()?.to_string_lossy().into_owned();
-    let (mut record, before) = measure(&arguments, &past, &record).await?;
+    let loaded = past.load(&record)?;
+    loaded.try_client().await?;
+    let spec = Spec::new(&loaded.scenario.topology, record.request())?;
+    let all = candidates(&record, &past.folder, |faults, rounds| {
+        spec.repeat(faults, rounds)
+    });
+    let (mut record, before) = measure(&arguments, &past, &all).await?;
     let Tally { runs, failed } = before;
     let Some(needed) = runs_needed(before) else {
         let why = format!("it failed {failed} of {runs} times, a rate too low to tell");
-        return Err(refusal(UNKNOWN, &why).with_hint("try a longer --for"));
+        return Err(refusal(UNKNOWN, &why).with_hint(hint));
     };
     let mut text = String::from("\n");
-    text.extend(
-        record
-            .faults
-            .iter()
-            .map(|it| format!("{:>8.1} s  {it}\n", it.at_ms as f64 / 1000.0)),
-    );
+    for fault in &record.faults {
+        text += &format!("{:>8.1} s  {fault}\n", fault.at_ms as f64 / 1000.0);
+    }
     // The seed only names the file.
-    record.seed = derive_seed(record.seed, &std::process::id().to_string());
+    record.seed = derive_seed(record.seed, &jiff::Timestamp::now().to_string());
     let regression = Regression {
         record: Record { test, ..record },
         before,
         is_cold: arguments.run.cold,
+        servers: Some(spec.server_count()),
     };
     let file = regression
         .write()
@@ -73,8 +88,9 @@ pub(super) async fn regress(arguments: RegressArgs) -> CommandResult<CommandOutc
         ))
 }
 
-/// Prefers the recorded program even with `--test`, whose program may be fixed already.
-fn open(arguments: &RegressArgs) -> CommandResult<PastRun> {
+/// Prefers the recorded program even with `--test`, whose program may be fixed already. Also
+/// returns the hint for a low rate.
+fn open(arguments: &RegressArgs) -> CommandResult<(PastRun, &'static str)> {
     let with = |files| {
         let opening = Opening {
             test: arguments.test.as_deref(),
@@ -85,25 +101,24 @@ fn open(arguments: &RegressArgs) -> CommandResult<PastRun> {
         };
         PastRun::open(&arguments.folder, &arguments.run, opening)
     };
-    with(Files::Recorded).or_else(|error| {
-        with(Files::Current).inspect(|_| tracing::warn!("{error}; using today's files"))
-    })
+    let error = match with(Files::Recorded) {
+        Ok(past) => return Ok((past, "try a longer --for")),
+        Err(error) => error,
+    };
+    let past = with(Files::Current)?;
+    tracing::warn!("{error}; measuring today's files, which must still have the bug");
+    Ok((past, "if today's files are fixed, undo that first"))
 }
 
 /// Returns the best schedule, and its failures in runs that had no part in choosing it.
 async fn measure(
     arguments: &RegressArgs,
     past: &PastRun,
-    record: &Record,
+    all: &[Record],
 ) -> CommandResult<(Record, Tally)> {
-    let (began, allowed, test) = (Instant::now(), arguments.time, past.load(record)?);
-    test.try_client().await?;
-    let spec = Spec::new(&test.scenario.topology, record.request())?;
-    let all = candidates(record, &past.folder, |faults, rounds| {
-        spec.repeat(faults, rounds)
-    });
+    let (began, allowed) = (Instant::now(), arguments.time);
     let options = |command, listener| RunOptions {
-        postmortem: false,
+        is_candidate: true,
         ..run::options(&arguments.run, [command, past.words()].concat(), listener)
     };
     let mut fresh = FreshRuns::new(&options, arguments.json, arguments.jobs.get())?;
@@ -133,8 +148,8 @@ async fn measure(
         if let Some(winner) = race.winner(began.elapsed() >= allowed / 3) {
             break winner;
         } else if began.elapsed() >= allowed {
-            let why = "the failure did not recur, so its rate is too low to tell";
-            return Err(refusal(UNKNOWN, why).with_hint("try a longer --for"));
+            let runs = race.0.iter().map(|it| it.runs).sum();
+            return Ok((all[0].clone(), Tally { runs, failed: 0 }));
         }
         let at = race.favourite();
         batch("trying", at, &mut race.0[at]).await?;

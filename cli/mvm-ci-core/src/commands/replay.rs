@@ -22,7 +22,13 @@ use super::{
 };
 use crate::{cli::ReplayRunArgs, command_error::CommandResult};
 
-const CONFIRMING: &str = "`mvm-ci regress` measures how many runs confirm a fix\n";
+/// Returns the advice on how to confirm a fix.
+pub(super) fn confirming(past: &PastRun) -> &'static str {
+    match past.record().is_ok_and(|run| run.has_failure()) {
+        true => "`mvm-ci regress` measures how many runs confirm a fix",
+        false => "a script is its own regression test: repeat it with `mvm-ci test DIR --repeat N`",
+    }
+}
 
 pub(super) async fn replay(arguments: ReplayRunArgs) -> CommandResult<CommandOutcome> {
     let opening = Opening {
@@ -68,14 +74,15 @@ pub(super) async fn replay(arguments: ReplayRunArgs) -> CommandResult<CommandOut
     if let Ok(original) = Record::read(folder) {
         original.pass_property_to(&report.folder)?;
     }
-    let has_ended = report.verdict() != Verdict::Interrupted && arguments.until.is_none();
+    let has_ended = arguments.until.is_none()
+        && !matches!(report.verdict(), Verdict::Interrupted | Verdict::Unfit);
     let failure = FailureSignature::read(folder).filter(|_| has_ended);
     let recurred = failure.as_ref().map(|failure| failure.matches(&report));
     if let Some(failure) = failure {
         run::print_text(arguments.json, &format!("{}\n", failure.describe(&report)))?;
     }
-    if recurred == Some(false) && past.record().is_ok() {
-        run::print_text(arguments.json, CONFIRMING)?;
+    if recurred == Some(false) {
+        run::print_text(arguments.json, &format!("{}\n", confirming(&past)))?;
     }
     run::print_folder(arguments.json, &report)?;
     Ok(CommandOutcome::of_run(&report)
@@ -96,12 +103,13 @@ async fn repeat(
         run::options(&arguments.run, [command, past.words()].concat(), listener)
     };
     let fresh = FreshRuns::new(&options, arguments.json, 1)?;
-    let report = fresh
-        .complete("replay", &test, Series::new(&record, times))
-        .await?;
+    let mut series = Series::new(&record, times);
+    // The script around the workload may have failed instead.
+    series.failure = FailureSignature::read(&past.folder).unwrap_or(series.failure);
+    let report = fresh.complete("replay", &test, series).await?;
     let recurred = report.attachments["regression"]["failed"] != 0;
     if !recurred {
-        run::print_text(arguments.json, CONFIRMING)?;
+        run::print_text(arguments.json, &format!("{}\n", confirming(past)))?;
     }
     Ok(CommandOutcome::of_run(&report)
         .with_path("original", &past.folder)

@@ -125,8 +125,11 @@ fn a_regression_test_fails_until_the_fix() {
         .find_map(|it| it.strip_prefix("regression test: "));
     let file = file.unwrap().rsplit('/').next().unwrap();
     test.expect("test . --list", 0, file);
-    test.expect("test . --list --seed 1", 0, "skipping");
+    test.expect("test . --list --workload set", 0, "skipping");
     test.expect(&format!("test {file} --jobs 1"), 1, "1 of 1 now");
+    let shard = format!("test {file} --for 1s --shard 1/1 --seed 1 --runs shards");
+    test.expect(&shard, 1, "times before");
+    test.expect("merge shards", 1, "times before");
 
     test.write("client.py", &CLIENT.replace("BUG", "pass"));
     test.expect(&format!("replay {run}"), 0, "cannot confirm a fix");
@@ -134,6 +137,9 @@ fn a_regression_test_fails_until_the_fix() {
     test.expect("test . --junit junit.xml", 0, "2 of 2 passed");
     let junit = test.read(".", "junit.xml");
     assert!(junit.contains("12 times before, 0 of 3 now"), "{junit}");
+    let saved = test.read(".", file);
+    test.write(file, &saved.replace("\n  \"servers\": ", "\"servers\": 9"));
+    test.expect(&format!("test {file}"), 3, "the number of servers");
 }
 
 #[test]

@@ -16,8 +16,8 @@ use crate::hunt::directories::children;
 
 const SUFFIX: &str = ".regression.json";
 /// The keys of the file. The other keys of a record may describe the host.
-const KEYS: &str = "version test selection cold seed turn kind dequeues clients time_ms broken \
-                    denied property exits failed runs leader_change first_leader faults";
+const KEYS: &str = "version test selection cold servers seed turn kind dequeues clients time_ms \
+                    broken denied property exits failed runs leader_change first_leader faults";
 
 /// The file is unreadable or malformed.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +33,8 @@ pub struct Regression {
     pub before: Tally,
     /// Whether they were measured with `--cold`.
     pub is_cold: bool,
+    /// Their number of servers. Among others, the same machines may be no majority.
+    pub servers: Option<usize>,
 }
 
 #[derive(Deserialize)]
@@ -41,6 +43,7 @@ struct FurtherKeys {
     runs: u32,
     #[serde(default)]
     cold: bool,
+    servers: Option<usize>,
 }
 
 impl Regression {
@@ -66,11 +69,10 @@ impl Regression {
     /// Reads a file.
     pub fn read(path: &Path) -> Result<Regression, RegressionError> {
         let error = |why: &dyn ToString| RegressionError(path.to_owned(), why.to_string());
-        let text = fs::read_to_string(path).map_err(|why| error(&why))?;
-        let text = text.trim_start_matches('\u{feff}');
+        let text = mvm_text::read(path).map_err(|why| error(&why))?;
         let mut record = Record::parse(text.as_bytes()).map_err(|why| error(&why))?;
-        let FurtherKeys { failed, runs, cold } =
-            serde_json::from_str(text).map_err(|why| error(&why))?;
+        let keys: FurtherKeys = serde_json::from_str(&text).map_err(|why| error(&why))?;
+        let FurtherKeys { failed, runs, .. } = keys;
         if failed > runs || !record.has_failure() {
             return Err(error(
                 &"it must name a failure, and `failed` must not exceed `runs`",
@@ -81,7 +83,8 @@ impl Regression {
         Ok(Regression {
             record,
             before: Tally { runs, failed },
-            is_cold: cold,
+            is_cold: keys.cold,
+            servers: keys.servers,
         })
     }
 
@@ -99,7 +102,7 @@ impl Regression {
         record.exits.iter_mut().for_each(|exit| exit.lines.clear());
         let mut all = serde_json::to_value(record)?;
         (all["failed"], all["runs"]) = (self.before.failed.into(), self.before.runs.into());
-        all["cold"] = self.is_cold.into();
+        (all["cold"], all["servers"]) = (self.is_cold.into(), self.servers.into());
         let kept = KEYS.split(' ').filter_map(|key| Some((key, all.get(key)?)));
         let kind = all["broken"].as_str().unwrap_or("property");
         let path =
@@ -119,27 +122,23 @@ impl Regression {
         Ok(path)
     }
 
-    /// Takes paths, the password, the variant, the memory and rules for properties from `flags`.
+    /// Takes paths, the login, the variant, the memory and rules for properties from `flags`.
     /// Fails with the name of a flag that selects another test than the measured one.
     pub fn apply(&mut self, flags: &Selection) -> Result<(), &'static str> {
-        fn differs<T: Default + PartialEq>(flag: &T, own: &T) -> bool {
-            *flag != T::default() && flag != own
+        fn differs<T: Default + PartialEq>(set: &T, other: &T) -> bool {
+            *set != T::default() && set != other
         }
         let (given, own) = (portable(flags), &mut self.record.selection);
         let conflicts = [
-            ("--file", given.files != own.files),
-            ("--env-file", given.env_files != own.env_files),
-            ("--password", given.password < own.password),
+            ("--file", differs(&own.files, &given.files)),
+            ("--env-file", differs(&own.env_files, &given.env_files)),
             ("--workload", differs(&given.kind, &Some(self.record.kind))),
             (
                 "--consistency",
                 differs(&given.consistency, &own.consistency),
             ),
             ("--client", differs(&given.client, &own.client)),
-            ("--port", differs(&given.port, &own.port)),
             ("--servers", differs(&given.servers, &own.servers)),
-            ("--user", differs(&given.user, &own.user)),
-            ("--database", differs(&given.database, &own.database)),
             ("--profile", differs(&given.profiles, &own.profiles)),
             ("--service", differs(&given.services, &own.services)),
             ("--without", differs(&given.without, &own.without)),
@@ -148,6 +147,9 @@ impl Regression {
         let flags = flags.clone();
         (own.files, own.env_files) = (flags.files, flags.env_files);
         (own.password, own.properties) = (flags.password, flags.properties);
+        own.port = flags.port.or(own.port);
+        own.user = flags.user.or(own.user.take());
+        own.database = flags.database.or(own.database.take());
         own.variant = flags.variant.or(own.variant.take());
         own.memory_mib = flags.memory_mib.or(own.memory_mib);
         let conflict = conflicts.into_iter().find(|(_, differs)| *differs);
@@ -155,13 +157,13 @@ impl Regression {
     }
 }
 
-/// Keeps only the names of files, and only the presence of a password.
+/// Keeps only the names of files, and no password.
 fn portable(selection: &Selection) -> Selection {
     let mut selection = selection.clone();
     for path in selection.files.iter_mut().chain(&mut selection.env_files) {
         *path = name(path).into();
     }
-    selection.password.iter_mut().for_each(String::clear);
+    selection.password = None;
     selection
 }
 

@@ -1,7 +1,10 @@
 //! The runs of one schedule on fresh seeds: their number, and their common conclusion.
 
 use mvm_lab_core::runner::Report;
-use mvm_verdict::{Code, Context, Evidence, Policy, Scope, Verdict, decide_hunt};
+use mvm_property::Status;
+use mvm_verdict::{
+    Code, Conclusion, Context, Effect, Evidence, Policy, Scope, Verdict, decide_hunt,
+};
 use mvm_workload_core::{record::Record, shrink::Tally};
 use serde_json::json;
 
@@ -16,6 +19,8 @@ const RUNS_MIN: u32 = 3;
 const RUNS_MAX: u32 = 50;
 /// So many runs that the lab spoiled, or that lacked their faults, are replaced.
 const SPARE_RUNS: usize = 2;
+/// Each run that counts shows that the faults can happen, and adds so many.
+const SPARES_EARNED: usize = 3;
 
 /// Returns how many runs must pass to confirm a fix, unless the rate is too low to tell. It assumes
 /// the lower end of Wilson's interval, which is too high for a single failure.
@@ -30,6 +35,8 @@ pub fn runs_needed(before: Tally) -> Option<u32> {
 /// The runs of one schedule.
 pub struct Series<'a> {
     planned: &'a Record,
+    /// The failure that is counted, by default the workload's.
+    pub failure: FailureSignature,
     before: Option<Tally>,
     wanted: u32,
     now: Tally,
@@ -43,6 +50,7 @@ impl<'a> Series<'a> {
     pub fn new(planned: &'a Record, wanted: u32) -> Series<'a> {
         Series {
             planned,
+            failure: FailureSignature::of_workload(planned),
             before: None,
             wanted,
             now: Tally::default(),
@@ -66,11 +74,27 @@ impl<'a> Series<'a> {
             Verdict::Failed | Verdict::Unknown => self.before.is_some(),
             Verdict::Unfit | Verdict::Interrupted => true,
         };
-        if is_over || self.void.len() > SPARE_RUNS {
+        if is_over || self.is_futile() {
             0
         } else {
             self.wanted.saturating_sub(self.now.runs)
         }
+    }
+
+    fn is_futile(&self) -> bool {
+        self.void.len() > SPARE_RUNS + SPARES_EARNED * self.counted.len()
+    }
+
+    /// Drops the gaps that only other schedules could close. The failed property must be reached.
+    fn narrowed(&self, run: &Report) -> Conclusion {
+        let mut unreached = run.properties.with_status(Status::Unreached);
+        let lacks_own = unreached.any(|it| Some(&it.name) == self.planned.property.as_ref());
+        let mut findings = run.conclusion.findings().to_vec();
+        findings.retain(|it| match (it.effect, it.evidence.code) {
+            (Effect::Deferred, Code::UnreachedProperty) => lacks_own,
+            other => other != (Effect::Deferred, Code::HiddenLoss),
+        });
+        findings.into()
     }
 
     /// Returns the runs that count, and those with the original failure.
@@ -80,7 +104,7 @@ impl<'a> Series<'a> {
 
     /// Adds a run, and returns its outcome in words.
     pub fn add(&mut self, run: Report) -> String {
-        let recurrence = FailureSignature::of_workload(self.planned).classify(&run);
+        let recurrence = self.failure.classify(&run);
         let missed = match Record::read(&run.folder) {
             _ if run.conclusion.is_spoiled() => {
                 run.conclusion.decisive().map(|it| it.evidence.clone())
@@ -121,7 +145,7 @@ impl<'a> Series<'a> {
         let mut add = |gap: Evidence| own.push(gap.within(Context::Fatal));
         if self.remaining() > 0 {
             add(Evidence::new(Code::Interrupted, "stopped by a signal"));
-        } else if self.void.len() > SPARE_RUNS
+        } else if self.is_futile()
             && let Some((run, why)) = self.void.pop()
         {
             add(why);
@@ -130,14 +154,15 @@ impl<'a> Series<'a> {
             let why = "the measured rate is too low to tell whether the failure is fixed";
             add(Evidence::new(Code::NothingTested, why));
         }
-        let conclusions = self.counted.iter().map(|run| &run.conclusion);
-        let conclusion = decide_hunt(conclusions, &own, policy, Scope::Whole);
+        let conclusions = Vec::from_iter(self.counted.iter().map(|run| self.narrowed(run)));
+        let conclusion = decide_hunt(&conclusions, &own, policy, Scope::Whole);
         let worst = mvm_verdict::worst(self.counted.iter().map(Report::verdict));
         let duration_ms = self.counted.iter().map(|run| run.duration_ms).sum();
         let shown = self.counted.into_iter().rfind(|run| run.verdict() == worst);
         let mut report = Report {
             conclusion,
             duration_ms,
+            properties: Default::default(),
             ..shown.or(self.void.pop().map(|it| it.0)).unwrap_or_default()
         };
         let before = self

@@ -4,9 +4,13 @@ use std::{fs, path::Path};
 
 use mvm_lab_core::runner::Report;
 use mvm_topology::Selection;
-use mvm_verdict::{Code, Evidence, Policy, Verdict};
+use mvm_verdict::{
+    Code, Evidence, Policy, Scope,
+    Verdict::{self, Failed, Passed, Unknown},
+    decide,
+};
 use mvm_workload_core::{
-    faults::Target,
+    faults::{Action, Target},
     record::{RECORD_FILE, Record},
     shrink::Tally,
 };
@@ -52,51 +56,23 @@ fn only_enough_passes_with_their_faults_confirm_a_fix() {
     unaimed.faults[0].target = Target::One;
     calm.faults.clear();
     for (failed, run, code, verdict, text) in [
-        (
-            10,
-            &sound,
-            None,
-            Verdict::Passed,
-            "failed 10 of 20 times before, 0 of 12 now",
-        ),
-        (
-            10,
-            &planned,
-            Some(Code::Anomaly),
-            Verdict::Failed,
-            "1 of 1 now",
-        ),
-        (
-            10,
-            &sound,
-            Some(Code::Assertion),
-            Verdict::Failed,
-            "0 of 1 now",
-        ),
-        (
-            10,
-            &sound,
-            Some(Code::Unchecked),
-            Verdict::Unknown,
-            "0 of 1 now",
-        ),
-        (
-            10,
-            &sound,
-            Some(Code::LabError),
-            Verdict::Unknown,
-            "0 of 0 now",
-        ),
-        (10, &unaimed, None, Verdict::Unknown, "could not happen"),
-        (10, &calm, None, Verdict::Unknown, "could not happen"),
-        (1, &sound, None, Verdict::Unknown, "too low to tell"),
+        (10, &sound, None, Passed, "10 of 20 times before, 0 of 12"),
+        (10, &sound, Some(Code::UnreachedProperty), Passed, "0 of 12"),
+        (10, &sound, Some(Code::MissingOperation), Unknown, "0 of 12"),
+        (10, &planned, Some(Code::Anomaly), Failed, "1 of 1 now"),
+        (10, &sound, Some(Code::Assertion), Failed, "0 of 1 now"),
+        (10, &sound, Some(Code::Unchecked), Unknown, "0 of 1 now"),
+        (10, &sound, Some(Code::LabError), Unknown, "0 of 0 now"),
+        (10, &unaimed, None, Unknown, "could not happen"),
+        (10, &calm, None, Unknown, "could not happen"),
+        (1, &sound, None, Unknown, "too low to tell"),
     ] {
         write(folder.path(), RECORD_FILE, run);
         let mut series = Series::confirming(&planned, tally(failed, 20));
         while series.remaining() > 0 {
-            let conclusion = code.map(|code| Evidence::new(code, "").conclusion());
+            let evidence = code.map(|code| Evidence::new(code, ""));
             series.add(Report {
-                conclusion: conclusion.unwrap_or_default(),
+                conclusion: decide(evidence.as_slice(), &Policy::default(), Scope::Part),
                 folder: folder.path().to_owned(),
                 ..Report::default()
             });
@@ -105,6 +81,11 @@ fn only_enough_passes_with_their_faults_confirm_a_fix() {
         assert_eq!(conclusion.verdict(), verdict, "{conclusion}");
         assert!(conclusion.to_string().contains(text), "{conclusion}");
     }
+    let mut damage = planned.clone();
+    for run in [&mut damage, &mut unaimed] {
+        run.faults[0].action = Action::DiskLie { lie_ms: 1 };
+    }
+    assert_eq!(unaimed.missed_fault(&damage), None);
     let stopped = Series::new(&planned, 1).conclude(&Policy::default());
     assert_eq!(stopped.verdict(), Verdict::Interrupted);
 }
@@ -166,18 +147,20 @@ fn a_file_has_nothing_of_the_host_and_is_found_even_if_damaged() {
         record,
         before: tally(10, 20),
         is_cold: true,
+        servers: Some(3),
     };
     let path = saved.write().unwrap();
     let text = fs::read_to_string(&path).unwrap();
     assert!(!text.contains('/') && !text.contains("secret"), "{text}");
 
-    fs::write(&path, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
+    let units = [0xfeff].into_iter().chain(text.encode_utf16());
+    fs::write(&path, Vec::from_iter(units.flat_map(u16::to_le_bytes))).unwrap();
     let mut read = Regression::read(&path).unwrap();
     assert_eq!(read.clone().apply(&Selection::default()), Err("--env-file"));
     read.apply(&flags).unwrap();
     assert_eq!(
-        (read.record, read.before, read.is_cold),
-        (saved.record, saved.before, true)
+        (read.record, read.before, read.is_cold, read.servers),
+        (saved.record, saved.before, true, Some(3))
     );
     assert_eq!(
         [&own, &other].map(|test| Regression::find(test).len()),

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use mvm_suite::regression::{Regression, RegressionError};
+use mvm_workload_core::spec::Spec;
 
 use super::super::{
     output,
@@ -18,41 +19,30 @@ use crate::{
 #[error("could not run the regression test {0}: {1} differs from its measurement")]
 struct Excluded(String, &'static str);
 
+/// The topology has changed, so the faults might fail a sound system, or pass a broken one.
+#[derive(Debug, thiserror::Error)]
+#[error("the faults of the regression test {0} could not happen: {1}; edit or remove that file")]
+struct Outdated(String, String);
+
 exit_code!(USAGE for Excluded, RegressionError);
+exit_code!(UNKNOWN for Outdated);
 
 /// Returns the files that run with the test at `path`, and prints those that are skipped.
 pub(super) fn beside(path: &Path, arguments: &TestArgs) -> CommandResult<Vec<String>> {
-    let (flags, mut names) = (
-        workload::request(&arguments.workload, &arguments.compose)?,
-        Vec::new(),
-    );
-    let is_left_out = |kind| {
-        flags
-            .faults
-            .as_ref()
-            .is_some_and(|choice| match choice.subtracted[..] {
-                [] => !choice.kinds.contains(&kind),
-                _ => choice.subtracted.contains(&kind),
-            })
+    let flags = workload::request(&arguments.workload, &arguments.compose)?;
+    let is_left_out = |it: &Regression| {
+        let mut kinds = it.record.faults.iter().map(|fault| fault.action.kind());
+        kinds.any(|kind| flags.faults.iter().any(|choice| !choice.allows(kind)))
     };
+    let mut names = Vec::new();
     for file in Regression::find(path) {
         let flag = match Regression::read(&file) {
-            _ if arguments.shards.shard.is_some() => Some("--shard"),
-            _ if arguments.seed.is_some() => Some("--seed"),
             // Loading it reports the error.
             Err(_) => None,
             Ok(it) if it.record.selection.named_variant() != flags.selection.named_variant() => {
                 Some("--variant")
             }
-            Ok(it)
-                if it
-                    .record
-                    .faults
-                    .iter()
-                    .any(|it| is_left_out(it.action.kind())) =>
-            {
-                Some("--faults")
-            }
+            Ok(it) if is_left_out(&it) => Some("--faults"),
             Ok(mut it) => it.apply(&flags.selection).err(),
         };
         let name = file.to_string_lossy().into_owned();
@@ -73,16 +63,16 @@ pub(super) fn beside(path: &Path, arguments: &TestArgs) -> CommandResult<Vec<Str
 pub(super) fn load(name: &str, arguments: &TestArgs) -> CommandResult<(Test, Regression)> {
     let mut regression = Regression::read(name.as_ref())?;
     let flags = workload::request(&arguments.workload, &arguments.compose)?;
-    let shard = arguments.shards.shard.map(|_| "--shard");
-    if let Some(flag) = regression.apply(&flags.selection).err().or(shard) {
+    if let Err(flag) = regression.apply(&flags.selection) {
         return Err(Excluded(name.to_owned(), flag).into());
     }
-    let record = &regression.record;
-    let test = Test::load(
-        record.test.as_ref(),
-        record.request(),
-        true,
-        &BTreeMap::new(),
-    )?;
+    let (record, request) = (&regression.record, regression.record.request());
+    let test = Test::load(record.test.as_ref(), request, true, &BTreeMap::new())?;
+    let spec = Spec::new(&test.scenario.topology, record.request())?;
+    let then = regression.servers.filter(|it| *it != spec.server_count());
+    let resized = then.map(|then| format!("the number of servers is no longer {then}"));
+    if let Some(why) = resized.or(record.faults.iter().find_map(|it| spec.why_forbidden(it))) {
+        return Err(Outdated(name.to_owned(), why).into());
+    }
     Ok((test, regression))
 }

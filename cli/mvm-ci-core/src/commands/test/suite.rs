@@ -22,7 +22,10 @@ use mvm_lab_core::{
     seed::Seed,
 };
 use mvm_machine_core::{cache::Cache, host::memory_available_bytes, pool::Pool};
-use mvm_suite::regression::{Regression, Series};
+use mvm_suite::{
+    hunt::HuntResult,
+    regression::{Regression, Series},
+};
 use mvm_topology::{Container, Topology};
 use mvm_verdict::{Code, Evidence, Verdict};
 
@@ -222,9 +225,15 @@ impl Suite<'_> {
     ) -> CommandResult<Report> {
         test.try_client().await?;
         if let Some(regression) = regression {
-            return self
-                .confirm(name, test, regression, self.jobs() / jobs)
-                .await;
+            let jobs = self.jobs() / jobs;
+            let report = self.confirm(name, test, regression, jobs).await?;
+            if let Some(shard) = &self.shard {
+                // For the merge, the whole series is one episode.
+                let mut result = HuntResult::new(Default::default());
+                result.add_episode(1, Duration::from_millis(report.duration_ms), &report);
+                shard.save(at, &result)?;
+            }
+            return Ok(report);
         }
         if let (Some(setup), Some(allowed)) = (hunt, self.arguments.workload.hunt) {
             let shard = self.shard.as_ref();

@@ -104,6 +104,10 @@ impl Shard {
                     Err(_) => lossy(&path),
                 };
             }
+            if let Some(file) = runnable.iter().find_map(|it| it.regression.as_ref()) {
+                record.path = lossy(&std::path::absolute(&file.record.test)?);
+                record.argument.clone_from(&file.record.test);
+            }
             tests.push(record);
         }
         let name = format!("shard-{}-of-{}", position.index, position.count);
