@@ -78,7 +78,7 @@ impl From<RunOptions> for internal::RunOptions {
             stay: options.stay,
             inspector: None,
             inputs: mvm_lab_core::inputs::Inputs::None,
-            postmortem: true,
+            is_candidate: false,
             listeners: options
                 .listeners
                 .into_iter()

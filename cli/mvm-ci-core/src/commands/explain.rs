@@ -259,7 +259,7 @@ impl Explainer<'_> {
     fn options(&self, listener: Listener) -> RunOptions {
         RunOptions {
             runs: self.runs.to_owned(),
-            postmortem: false,
+            is_candidate: true,
             ..run::options(&self.arguments.run, Vec::new(), listener)
         }
     }

@@ -71,8 +71,8 @@ pub struct RunOptions {
     pub inspector: Option<Arc<dyn Inspector>>,
     /// The source of the files, the kernel and the images.
     pub inputs: Inputs,
-    /// Whether a run that did not pass gathers cores and stacks, unless it has an inspector.
-    pub postmortem: bool,
+    /// Whether it is part of a search. Its directory's name says so, and it gathers no cores.
+    pub is_candidate: bool,
 }
 
 impl RunOptions {
@@ -92,7 +92,7 @@ impl RunOptions {
             lines: None,
             inspector: None,
             inputs: Inputs::None,
-            postmortem: true,
+            is_candidate: false,
         }
     }
 }
@@ -209,7 +209,8 @@ impl ActiveRun {
             Some(seed) => seed,
             None => Seed::of_environment()?,
         };
-        let folder = RunFolder::create(&options.runs, scenario)?;
+        let mark = "-candidate".repeat(options.is_candidate.into());
+        let folder = RunFolder::create(&options.runs, &format!("{scenario}{mark}"))?;
         let inputs = RunInputs::new(options.inputs.clone(), folder.path());
         let path = folder.path().join(mvm_inputs::INDEX);
         let inputs = Arc::new(inputs.map_err(|source| RunFolderError { path, source })?);
@@ -423,7 +424,7 @@ impl ActiveRun {
             let conductor = Conductor::current();
             // A void run has no machines to look into, and will start again.
             let mut is_over = conductor.as_ref().is_some_and(Conductor::is_void);
-            if !is_over && self.options.postmortem && self.options.inspector.is_none() {
+            if !is_over && !self.options.is_candidate && self.options.inspector.is_none() {
                 let began = Instant::now();
                 tokio::select! {
                     biased;

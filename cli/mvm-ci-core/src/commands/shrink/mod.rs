@@ -296,7 +296,7 @@ impl Shrinker<'_> {
     fn options(&self, listener: Listener) -> RunOptions {
         let command = vec!["replay".to_owned(), runner::OWN_FOLDER.to_owned()];
         RunOptions {
-            postmortem: false,
+            is_candidate: true,
             ..run::options(&self.arguments.run, command, listener)
         }
     }
