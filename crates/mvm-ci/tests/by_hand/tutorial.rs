@@ -1,7 +1,8 @@
 //! The tutorial: its commands end with the exit codes that it states, and its excerpts are those of the template.
 
 use std::{
-    env,
+    env, fs,
+    os::unix::{fs::chown, process::CommandExt as _},
     path::Path,
     process::{Command, Stdio},
 };
@@ -33,31 +34,56 @@ fn the_excerpts_of_the_tutorial_are_in_the_template() {
     }
 }
 
+/// Moves `command` to another directory, with only the pack, the program and an empty cache. Root
+/// also becomes another user.
+fn hand_over(command: &mut Command, from: &Path, home: &Path) {
+    const OTHER_USER: u32 = 65534;
+    fs::copy(from.join("bug.mvmpack"), home.join("bug.mvmpack")).unwrap();
+    fs::copy(env!("CARGO_BIN_EXE_mvm-ci"), home.join("mvm-ci")).unwrap();
+    if chown(home, Some(OTHER_USER), Some(OTHER_USER)).is_ok() {
+        command.uid(OTHER_USER).gid(OTHER_USER);
+    }
+    let path = format!("{}:{}", home.display(), env::var("PATH").unwrap());
+    command.current_dir(home).env_clear();
+    command.env("HOME", home).env("PATH", path);
+}
+
 /// Each line of an `sh` block is one command. It must succeed, unless it ends with `# exit code N`.
 #[test]
-#[ignore = "runs workloads for about a quarter of an hour"]
+#[ignore = "runs workloads for about half an hour"]
 fn the_commands_of_the_tutorial_find_and_fix_a_bug() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let colleague = tempfile::tempdir_in("/var/tmp").unwrap();
     let programs = Path::new(env!("CARGO_BIN_EXE_mvm-ci")).parent().unwrap();
     let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap());
     for line in blocks(PAGE, "sh").into_iter().flat_map(str::lines) {
         let code: i32 = line
             .split_once("# exit code ")
             .map_or(0, |(_, code)| code.parse().unwrap());
-        let output = Command::new("bash")
+        let mut command = Command::new("bash");
+        command
             .args(["-ec", line])
             .current_dir(folder.path())
             .env("PATH", &path)
             .env_remove("MVM_CI_RUNS")
-            .stdin(Stdio::null())
-            .output()
-            .unwrap();
+            .stdin(Stdio::null());
+        if line.starts_with("mvm-ci replay bug.mvmpack") {
+            hand_over(&mut command, folder.path(), colleague.path());
+        }
+        let output = command.output().unwrap();
         let printed = [output.stdout, output.stderr].concat();
         let printed = String::from_utf8_lossy(&printed);
         assert_eq!(output.status.code(), Some(code), "{line}\n{printed}");
         if line.starts_with("mvm-ci replay") {
             assert!(printed.contains("the replay is exact"), "{printed}");
+        } else if line.ends_with("mvm-ci debug") {
+            let has_gdb = Command::new("gdb").arg("--version").output().is_ok();
+            assert!(printed.contains("open its core: gdb"), "{printed}");
+            assert_eq!(printed.contains("#1 "), has_gdb, "{printed}");
         }
+        println!("$ {line}\n{printed}");
     }
-    assert!(folder.path().join("junit.xml").is_file());
+    assert!(!colleague.path().join(".cache/mvm-ci/kernels").exists());
+    let junit = fs::read_to_string(folder.path().join("junit.xml")).unwrap();
+    assert!(junit.contains("times before, 0 of"), "{junit}");
 }
