@@ -85,7 +85,12 @@ async fn cached(
     static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _turn = TURN.lock().await;
     let place = place(cache, qemu, claim);
-    if let Some(known) = place.as_deref().and_then(recall) {
+    // Recorded images have a cache within the user's, whose result they may read but not write.
+    let of_user = || {
+        let root = Cache::root_for_user().ok()?.canonicalize().ok()?;
+        recall(&root.join(place.as_ref()?.strip_prefix(&root).ok()?.file_name()?))
+    };
+    if let Some(known) = place.as_deref().and_then(recall).or_else(of_user) {
         return known;
     }
     let _status = crate::status::Status::new(format!("checking that {claim} (first run only)"));
