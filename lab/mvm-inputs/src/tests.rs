@@ -72,7 +72,7 @@ fn a_truncated_pack_is_refused() {
 }
 
 #[test]
-fn only_plain_files_within_the_limits_are_unpacked(true) {
+fn only_plain_files_within_the_limits_are_unpacked() {
     for (path, kind, size, complaint) in [
         (
             "run/../outside",
@@ -123,6 +123,7 @@ fn credentials_and_cores_are_recognized() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let suspect = Some(Concern::Credentials);
     for (name, text, expected) in [
+        ("/t/pw, a secret", "x", suspect),
         ("/t/.env", "A=1", suspect),
         ("/home/a/.ssh/id_ed25519", "", suspect),
         ("/t/a.pem", "-----BEGIN EC PRIVATE KEY-----", suspect),

@@ -8,7 +8,7 @@ use std::{
 
 use mvm_inputs::{Blob, FileTree, Index, RUN_BYTES_MAX, Store};
 use mvm_machine_core::{cache::Cache, image::Image, recorded::export_file_system};
-use mvm_topology::Member;
+use mvm_topology::{Content, Member};
 
 use super::{
     capture::{Capture, HeldFile},
@@ -49,6 +49,16 @@ pub(super) fn keep(
             .container(&member.image)
             .map(|it| (**it).clone());
         images.insert(name, image);
+        // `mvm-ci pack` warns of such a name.
+        for mount in member.config.container.iter().flat_map(|it| &it.mounts) {
+            if let Content::Host(path) = &mount.content
+                && mount.target.starts_with("/run/secrets/")
+                && let Ok(name) = path.canonicalize().map(|it| it.display().to_string())
+                && let Some(blob) = writer.files.remove(&name)
+            {
+                writer.files.insert(format!("{name}, a secret"), blob);
+            }
+        }
     }
     for bytes in BTreeSet::from_iter(members.values().filter_map(Member::data_disk_bytes)) {
         let blob = writer.store.add(&export_file_system(cache, bytes)?[..])?;
