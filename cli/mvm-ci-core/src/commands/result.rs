@@ -8,7 +8,7 @@ use mvm_lab_core::{
     runner::{self, Report},
     simulation::OriginalRun,
 };
-use mvm_verdict::{Conclusion, Verdict};
+use mvm_verdict::Conclusion;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -94,7 +94,7 @@ impl CommandOutcome {
         line["command"] = json!(command);
         line["at_ms"] = json!(milliseconds(began.elapsed()));
         if self.exit_code == INTERRUPTED {
-            line["verdict"] = json!(Verdict::Interrupted);
+            line["verdict"] = json!("interrupted");
         }
         if let Some(mut outer) = self.last_line.clone() {
             outer["result"] = line;

@@ -92,7 +92,8 @@ impl<'a> Series<'a> {
         let mut findings = run.conclusion.findings().to_vec();
         findings.retain(|it| match (it.effect, it.evidence.code) {
             (Effect::Deferred, Code::UnreachedProperty) => lacks_own,
-            other => other != (Effect::Deferred, Code::HiddenLoss),
+            (Effect::Deferred, Code::HiddenLoss) => false,
+            _ => true,
         });
         findings.into()
     }
