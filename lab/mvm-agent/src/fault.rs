@@ -17,6 +17,8 @@ pub const DUMP_BEGINS: &str = "mvm-ci: dump begins";
 pub const DUMP_ENDS: &str = "mvm-ci: dump ends";
 /// Begins the line between those two that reports the crash.
 pub const CRASH_REPORT: &str = "mvm-ci: fatal signal ";
+/// Ends each line that the agent took from a process's buffer. It is older than its place suggests.
+pub const BUFFERED: &str = " [buffered]";
 
 /// Returns whether a file in a directory of cores may have this character in its name.
 pub fn is_plain(character: char) -> bool {

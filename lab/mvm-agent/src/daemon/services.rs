@@ -146,8 +146,8 @@ impl Services {
     pub(super) fn signal(&mut self, name: &str, signal: i32) -> Result<(), Failure> {
         let operation = || format!("send signal {signal} to the service `{name}`");
         let service = self.find(name).ok_or_else(|| unknown(operation()))?;
-        if signal == libc::SIGKILL && service.status.is_none() {
-            buffered_output::flush([service.pid()]);
+        if service.kill == libc::SIGKILL && !service.group_gone {
+            buffered_output::before_signal(service.leader, signal);
         }
         service
             .signal(signal)

@@ -67,6 +67,12 @@ pub(super) fn signal_writes(reader: &OwnedFd, signal: i32) -> io::Result<()> {
     }
 }
 
+/// Returns the group of a process, or -1. That of a kernel thread is 0, which `rustix` forbids.
+pub(super) fn group_of(pid: i32) -> i32 {
+    // SAFETY: it takes only a number.
+    unsafe { libc::getpgid(pid) }
+}
+
 /// Asks a thread to stop until the calling thread has ended.
 pub(super) fn interrupt(thread: i32) -> io::Result<()> {
     // SAFETY: these requests take only numbers.

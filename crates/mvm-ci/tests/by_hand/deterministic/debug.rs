@@ -190,11 +190,15 @@ fn a_failed_run_has_buffered_lines_and_collected_files() {
 collect = ["/tmp/a b*", "/missing"]
 services.fixed.command = ["./fixed"]
 services.linked.command = ["./linked"]
+services.wrapped.command = ["sh", "-c", "fixed; true"]
+services.piped.command = ["sh", "-c", "linked 2>&1 | cat >/tmp/data"]
 services.silent.command = ["sleep", "999"]
 "#;
     let script = r#"n1.succeed("mkdir '/tmp/a bc'; cd /tmp/a?bc; echo 1 >f; ln -s / link; sleep 1")
+n1.stop_job("wrapped")
 for name in "fixed", "linked", "silent":
     n1.kill(name)
+n1.succeed("sleep 1; cat /tmp/data >>'/tmp/a bc/f'")
 n1.pause()
 assert False
 "#;
@@ -216,8 +220,8 @@ assert False
     let folder = test.path().join(ran.expect(1, "/missing").folder());
     let read = |name| fs::read_to_string(folder.join(name)).unwrap();
     assert_eq!(
-        ["n1-fixed.log", "n1-linked.log"].map(read),
-        ["terminal: 0\n"; 2]
+        ["n1-fixed.log", "n1-linked.log", "n1-wrapped.log"].map(read),
+        ["terminal: 0 [buffered]\n"; 3]
     );
     assert_eq!(read("collected/n1/tmp/a bc/f"), "1\n");
     assert!(!folder.join("collected/n1/tmp/a bc/link").exists());

@@ -15,6 +15,7 @@ use rustix::stdio::{stderr, stdin, stdout};
 
 use super::{INIT, cgroup, process, resolver::Resolver, say, tmpfs, trying};
 use crate::container::{AGENT, EXEC, MODE, OURS, PID_FILE, Plan, Restart, RestartRecord};
+use crate::daemon::fault::buffered_output;
 use crate::daemon::identity::{BOOT_ID, OWN_BOOT_ID};
 use crate::daemon::sys::{self, Leads, Namespaces, Order};
 use crate::daemon::terminal;
@@ -112,6 +113,7 @@ impl Supervisor<'_> {
             }
             // A signal fails only for a process that has just ended.
             if signals.contains(&KILL) || kill_at.is_some_and(|at| at <= Instant::now()) {
+                buffered_output::before_signal(pid, libc::SIGKILL);
                 let _ = sys::signal_process(pid, libc::SIGKILL);
                 kill_at = None;
             } else if signals.contains(&libc::SIGTERM) {

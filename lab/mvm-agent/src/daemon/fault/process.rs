@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::fs;
 use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crate::daemon::container::SUPERVISOR;
@@ -122,6 +124,18 @@ pub(super) fn descriptors(pid: i32) -> impl Iterator<Item = (PathBuf, PathBuf)> 
     entries
         .flatten()
         .filter_map(|entry| Some((entry.path(), fs::read_link(entry.path()).ok()?)))
+}
+
+/// Returns the parts of a range of pages that are in memory. Others may be on a disk that stalls.
+pub(super) fn present(pagemap: &fs::File, range: Range<usize>) -> Vec<Range<usize>> {
+    let (page, mut end) = (rustix::param::page_size(), range.start);
+    let mut pages = vec![[0; 8]; range.len() / page];
+    let _ = pagemap.read_at(pages.as_flattened_mut(), (end / page * 8) as u64);
+    let runs = pages.chunk_by(|one, next| one[7] >> 7 == next[7] >> 7);
+    Vec::from_iter(runs.filter_map(|run| {
+        end += run.len() * page;
+        (run[0][7] >> 7 == 1).then_some(end - run.len() * page..end)
+    }))
 }
 
 /// Whether a process has one of these sockets, which are named as the targets of descriptors.

@@ -44,12 +44,11 @@ pub(in crate::daemon::fault) fn handle_crash(crash: Crash) -> io::Result<()> {
             &mut own,
         );
     }
-    let Some((number, core)) = captured else {
-        log(DUMP_ENDS);
-        return Ok(());
-    };
-    log(&format!("{DUMP_ENDS} {number}"));
+    let number = captured.as_ref().map(|(number, _)| format!(" {number}"));
+    log(&format!("{DUMP_ENDS}{}", number.unwrap_or_default()));
+    // A thread that waits for a disk would keep it open.
     rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
+    let (number, core) = captured.ok_or(io::ErrorKind::NotFound)?;
     let files_bytes = u64::from(number < LARGE_CORES_MAX) * EARLY_FILES_BYTES;
     store::save(&number.to_string(), pid, &core, files_bytes)
 }

@@ -19,7 +19,8 @@ pub(in crate::daemon::fault) fn describe_threads(answer: &mut Answer) -> io::Res
     let mut all = process::list()?;
     for process in &all {
         let pid = process.status.id.pid;
-        answer.threads += &format!("process {pid}: {}\n", process.command_line());
+        // The arguments may be secrets.
+        answer.threads += &format!("process {pid}: {}\n", process.program.display());
         for id in thread_ids(pid) {
             let [status, stack] = ["status", "stack"].map(|it| text(format!("/proc/{id}/{it}")));
             let field = |key| status.lines().find_map(|line| line.strip_prefix(key));
@@ -45,6 +46,16 @@ pub(in crate::daemon::fault) fn save_live(
     pid: i32,
     bytes_max: usize,
 ) -> io::Result<()> {
+    // The list lacks the agent: stopping it would stop the shared directory.
+    let all = Vec::from_iter(process::list()?.iter().map(|it| it.status.id.pid));
+    // Commands in a container see the ids of its namespace.
+    let is_inner =
+        |id: &&i32| text(format!("/proc/{id}/status")).contains(&format!("NSpid:\t{id}\t{pid}\n"));
+    let found = all
+        .iter()
+        .find(|it| **it == pid)
+        .or(all.iter().find(is_inner));
+    let pid = *found.ok_or(io::Error::other(format!("the test has no process {pid}")))?;
     // The end of the tracing thread resumes the process, with its pending signals (ptrace(2)).
     let tracer = thread::Builder::new().spawn(move || capture(pid, bytes_max))?;
     let core = tracer.join().map_err(|_| io::ErrorKind::Other)??;
@@ -56,10 +67,6 @@ pub(in crate::daemon::fault) fn save_live(
 }
 
 fn capture(pid: i32, bytes_max: usize) -> io::Result<Core> {
-    // Stopping the agent would stop the shared directory.
-    if !process::list()?.iter().any(|it| it.status.id.pid == pid) {
-        return Err(io::Error::other(format!("the test has no process {pid}")));
-    }
     let (mut core, began) = (Core::default(), Instant::now());
     for id in Vec::from_iter(thread_ids(pid).filter(|id| sys::interrupt(*id).is_ok())) {
         while sys::registers(id).is_err() && began.elapsed() < STOP_TIME {

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use super::elf::{Core, MAGIC};
-use crate::daemon::fault::process::text;
+use crate::daemon::fault::process::{present, text};
 
 /// The beginning of a program identifies it: it has the build id and the sizes of all parts.
 pub(super) const FILE_HEAD_BYTES: usize = 1024;
@@ -86,15 +86,9 @@ pub(super) fn capture(
         // These have the loader's list of libraries.
         let is_needed = range.len() <= PART_BYTES / 4 || code.contains(&path);
         let parts = range.clone().step_by(PART_BYTES);
-        for mut at in parts.take_while(|_| is_needed || began.elapsed() < allowed) {
-            let mut pages = vec![[0; 8]; PART_BYTES.min(range.end - at) / page];
-            pagemap.read_at(pages.as_flattened_mut(), (at / page * 8) as u64)?;
-            // The highest bit says that a page is present, so that no disk is needed.
-            for run in pages.chunk_by(|one, next| one[7] >> 7 == next[7] >> 7) {
-                if run[0][7] >> 7 == 1 {
-                    copy(at..at + run.len() * page);
-                }
-                at += run.len() * page;
+        for at in parts.take_while(|_| is_needed || began.elapsed() < allowed) {
+            for part in present(&pagemap, at..range.end.min(at + PART_BYTES)) {
+                copy(part);
             }
         }
     }
