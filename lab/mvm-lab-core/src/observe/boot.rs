@@ -46,6 +46,8 @@ pub(super) struct PendingExit {
     pub(super) machine: String,
     pub(super) service: String,
     pub(super) at: Duration,
+    /// When the process stopped running: before its dump, if it had one.
+    pub(super) began: Duration,
     /// When the process could end: a dump delays that beyond the kernel's report.
     pub(super) released: Duration,
     pub(super) status: ExitStatus,
@@ -89,6 +91,7 @@ impl PendingExit {
             machine: machine.to_owned(),
             service: shortened(report.unit.unwrap_or(report.program)),
             at,
+            began: at,
             released,
             status: ExitStatus::Signal(report.signal),
             origin: ExitOrigin::Kernel(shortened(report.program)),

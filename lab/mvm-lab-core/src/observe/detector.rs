@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_agent::client::ExitStatus;
+use mvm_agent::{client::ExitStatus, fault::BUFFERED};
 use mvm_text::quoted;
 use mvm_topology::{LogPattern, Topology, WorkloadSection};
 use mvm_verdict::{Code, Conclusion, Context, Level};
@@ -138,6 +138,15 @@ impl IncidentDetector {
                 machine.dumps.running = 0;
                 machine.crashes.note_boot(now);
                 machine.startups.note_boot(now);
+            }
+            // Old lines must neither displace the reason of a crash, nor pass for it.
+            Activity::ConsoleLine(line) if line.ends_with(BUFFERED) => {
+                let line = line.trim_end_matches(BUFFERED);
+                self.check_line(now, name, None, line, console::parse(line).1);
+            }
+            Activity::ServiceLine(service, line) if line.ends_with(BUFFERED) => {
+                let line = line.trim_end_matches(BUFFERED);
+                self.check_line(now, name, Some(service), line, line);
             }
             Activity::ConsoleLine(line) => self.console_line(now, name, line),
             Activity::ServiceStarting(service) => {
@@ -410,7 +419,8 @@ impl IncidentDetector {
         if has_failed && !was_killed && machine.failed_ends.len() < ENTRIES_MAX {
             *machine.failed_ends.entry(service.to_owned()).or_default() += 1;
         }
-        let is_explained = was_killed || machine.is_excused(at);
+        let began = machine.dumps.beginning(at);
+        let is_explained = was_killed || machine.is_excused(began);
         if is_main {
             if has_failed && !is_explained && stage != Stage::Stopping {
                 machine.startups.note_failure(at, service);
@@ -424,6 +434,7 @@ impl IncidentDetector {
                 machine,
                 service,
                 at,
+                began,
                 released: at,
                 status,
                 origin,

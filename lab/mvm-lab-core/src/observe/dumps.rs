@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::boot::ENTRIES_MAX;
+use super::boot::{ENTRIES_MAX, SETTLING_TIME};
 
 /// The wait for the end of a dump. The guest's own limit is much shorter.
 const DUMP_TIME_MAX: Duration = Duration::from_secs(15);
@@ -15,6 +15,8 @@ const JOURNAL_LAG: Duration = Duration::from_secs(30);
 pub(super) struct Dumps {
     pub(super) running: usize,
     began: Duration,
+    /// An exit before this time may belong to the last dump.
+    settled: Duration,
     /// The beginning, the end and the number of each dump that has a core and no excuse.
     pub(super) saved: Vec<(Duration, Duration, u32)>,
 }
@@ -27,6 +29,7 @@ impl Dumps {
 
     pub(super) fn end(&mut self, now: Duration, core: Option<u32>) {
         self.running = self.running.saturating_sub(1);
+        self.settled = now + SETTLING_TIME;
         let core = core.filter(|_| self.saved.len() < 2 * ENTRIES_MAX);
         self.saved
             .extend(core.map(|number| (self.began, now, number)));
@@ -35,6 +38,12 @@ impl Dumps {
     /// Returns the latest end of the dumps in progress, if there are any.
     pub(super) fn deadline(&self, now: Duration) -> Option<Duration> {
         Some(self.began + DUMP_TIME_MAX).filter(|end| self.running > 0 && now < *end)
+    }
+
+    /// Returns when a process that ends `now` would have ended without a dump.
+    pub(super) fn beginning(&self, now: Duration) -> Duration {
+        let is_delayed = now < self.deadline(now).unwrap_or(self.settled);
+        if is_delayed { self.began } else { now }
     }
 
     /// Returns the core of a crash that was seen `at` this time.

@@ -216,6 +216,6 @@ impl WaitingCrash {
             || signal_of(self.exit.status).is_none()
             || self
                 .last_report
-                .is_none_or(|at| at + SETTLING_TIME < self.exit.at)
+                .is_none_or(|at| at + SETTLING_TIME < self.exit.began)
     }
 }

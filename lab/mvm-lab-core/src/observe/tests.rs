@@ -591,6 +591,17 @@ fn a_slow_dump_neither_doubles_nor_hides_a_crash() {
 }
 
 #[test]
+fn buffered_lines_neither_displace_an_excuse_nor_are_one() {
+    let mut dump = console("mvm-ci: dump begins");
+    dump.extend([ServiceLine("db", "old [buffered]"); 60]);
+    dump.extend([ConsoleLine("mvm-ci: dump ends 0"), ABORT]);
+    let announced = [&[ServiceLine("db", "on purpose")], &dump[..]].concat();
+    check("expected_crashes = ['on purpose']", &announced, "Crash");
+    check("expected_crashes = ['old']", &dump, "Crash!");
+    check("forbidden_logs = ['old$']", &dump[..2], "ForbiddenLog!");
+}
+
+#[test]
 fn the_core_is_that_of_the_crash_that_counts() {
     let mut detector = detector("expected_crashes = ['on purpose']");
     let mut activities = vec![ServiceLine("db", "on purpose")];
