@@ -147,6 +147,9 @@ impl Machine {
         was_on: bool,
         ordering: DependencyWait,
     ) -> Result<(), ContainerError> {
+        if ordering == DependencyWait::NoServices {
+            return Ok(());
+        }
         self.release_units().await?;
         self.apply_clock().await?;
         let services = self.member().config.services.iter();

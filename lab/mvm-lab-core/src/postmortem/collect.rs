@@ -11,7 +11,10 @@ use std::{
 use mvm_agent::client::{Agent, AgentError};
 use mvm_text::quoted;
 
-use crate::{event::Event, machine::Machine};
+use crate::{
+    event::Event,
+    machine::{DependencyWait, Machine},
+};
 
 // The limits for one machine keep a run directory fit for an upload from CI.
 const FILES_MAX: usize = 1000;
@@ -42,15 +45,7 @@ pub(super) async fn copy(machine: &Machine, run: &Path) {
 
 async fn copy_all(machine: &Machine, folder: &Path) -> Result<(), Failure> {
     if !machine.is_on().await {
-        warn(
-            machine,
-            "starting it to collect files, which its services may change",
-        );
-        // The files matter most if a service no longer starts.
-        machine
-            .start()
-            .await
-            .or_else(|error| machine.agent().map(drop).map_err(|_| error))?;
+        machine.start_with(DependencyWait::NoServices).await?;
     } else if machine.check_awake().is_err() {
         machine.resume().await?;
     }

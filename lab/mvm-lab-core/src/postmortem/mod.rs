@@ -65,7 +65,7 @@ pub(crate) async fn gather(run: &Run, conclusion: &Conclusion) {
         logs::complete(machine, &run.folder.events()).await;
         collect::copy(machine, run.folder.path()).await;
     });
-    // Copies come last, because a machine that starts may end another's hang.
+    // Copies come last, because a machine that resumes may end another's hang.
     let visited = tokio::time::timeout(GUEST_TIME, join_all(visits)).await;
     if visited
         .and(tokio::time::timeout(GUEST_TIME, join_all(copies)).await)
@@ -104,28 +104,25 @@ pub(crate) async fn gather(run: &Run, conclusion: &Conclusion) {
     }
 }
 
-/// Does all the work that needs a guest, which may be off, paused or unresponsive.
+/// Lists the threads after any failure, since a failed assertion may also come from a hang.
 async fn visit(run: &Run, machine: &Machine, crash: Option<u32>, is_hang: bool) {
     if let Some(number) = crash {
         // Small programs are there already.
-        let _ = machine
-            .order(TAKE_CORE, &Order::CompleteCore(number.to_string()))
-            .await;
+        let order = Order::CompleteCore(number.to_string());
+        let _ = machine.order(TAKE_CORE, &order).await;
     }
-    if is_hang {
-        save_threads(run, machine).await;
-    }
-}
-
-async fn save_threads(run: &Run, machine: &Machine) {
     let append = |text: &str| append_stacks(run, machine.name(), text);
     let listed = machine.order("list the threads of", &Order::Threads);
     let answer = match mvm_clock::timeout(THREADS_TIME, listed).await {
         Ok(Ok(answer)) => answer,
+        _ if !is_hang => return,
         Ok(Err(error)) => return append(&error.to_string()),
         Err(_) => return append("the machine did not respond"),
     };
     append(&answer.threads);
+    if !is_hang {
+        return;
+    }
     run.note(format!(
         "the threads of {0} are in {0}.stacks.txt",
         machine.name()

@@ -57,8 +57,9 @@ impl<'a> CandidateBranches<'a> {
         self.start(None, options, plan).await
     }
 
-    /// Replays the best run from the root, without saved states.
-    pub(super) async fn confirm(&self, options: RunOptions) -> CommandResult<Report> {
+    /// Replays the best run from the root, without saved states. That is the result, with cores.
+    pub(super) async fn confirm(&self, mut options: RunOptions) -> CommandResult<Report> {
+        options.is_candidate = false;
         let plan = Plan {
             original: Some(self.best.clone()),
             ..Plan::default()

@@ -48,6 +48,8 @@ pub(crate) enum DependencyWait {
     /// It does, but starts anyway if they do not get ready, since members of a cluster may now need
     /// each other.
     EveryStart,
+    /// No service starts, so that their files stay as they are.
+    NoServices,
 }
 
 impl Common {
