@@ -25,6 +25,9 @@ use crate::faults::{PlannedFault, Sites, Target};
 pub struct Coverage {
     /// Each kind that was requested.
     faults: Vec<FaultCount>,
+    /// The faults that deposed the first leader. They came before the load, so they cover no kind.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    opening_faults: BTreeMap<NemesisKind, u64>,
     operations: Vec<OperationCount>,
     pub(crate) left_out: Vec<OmittedFault>,
     #[serde(flatten)]
@@ -148,6 +151,10 @@ impl Coverage {
         *self.targets(kind).entry(target).or_default() += 1;
     }
 
+    pub(crate) fn count_opening_fault(&mut self, kind: NemesisKind) {
+        *self.opening_faults.entry(kind).or_default() += 1;
+    }
+
     pub(crate) fn count_operation(&mut self, name: &str, outcome: Kind, is_unsupported: bool) {
         let count = self.operation(name);
         count.ok += u64::from(outcome == Kind::Ok);
@@ -161,6 +168,7 @@ impl Coverage {
         self.expect_faults(&[], &other.left_out);
         self.system.add(other.system.clone());
         self.losses.add(&other.losses);
+        add_counts(&mut self.opening_faults, other.opening_faults.clone());
         self.untested = self.untested.take().or(other.untested.clone());
         for FaultCount { kind, targets } in &other.faults {
             add_counts(self.targets(*kind), targets.clone());
@@ -338,6 +346,9 @@ fn row(
 impl fmt::Display for Coverage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_faults(out)?;
+        for (kind, count) in &self.opening_faults {
+            writeln!(out, "faults to change the first leader: {kind} ({count})")?;
+        }
         let (unsupported, supported): (Vec<_>, Vec<_>) = self
             .operations
             .iter()
@@ -383,6 +394,16 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
+
+    #[test]
+    fn a_change_of_the_leader_is_counted_but_covers_no_kind() {
+        let (mut episode, mut hunt) = (Coverage::default(), Coverage::default());
+        episode.expect_faults(&[NemesisKind::Partition], &[]);
+        episode.count_opening_fault(NemesisKind::Partition);
+        hunt.add(&serde_json::from_str(&serde_json::to_string(&episode).unwrap()).unwrap());
+        assert!(hunt.to_string().contains("first leader: partition (1)"));
+        assert_eq!(hunt.missing_faults(), [NemesisKind::Partition]);
+    }
 
     #[test]
     fn the_table_has_what_happened_and_what_did_not() {

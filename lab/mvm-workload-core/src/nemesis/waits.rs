@@ -176,9 +176,7 @@ impl Nemesis<'_> {
             return Ok(());
         };
         self.record.leader_change = Some(kind);
-        self.traffic
-            .coverage()
-            .count_hit(&fault, &self.machines.sites);
+        self.traffic.coverage().count_opening_fault(kind);
         pool.set_disturbed(fault.machines.clone());
         let began = Instant::now();
         let has_changed = pool
