@@ -44,6 +44,6 @@
     when: always
     paths: [.mvm-ci/runs]
     # Cores have the secrets of their processes.
-    exclude: [".mvm-ci/runs/**/cores/**/*", ".mvm-ci/runs/**/.mvm-cores-*/*", ".mvm-ci/runs/**/.mvm-cores-*/**/*"]
+    exclude: [".mvm-ci/runs/**/cores/**/*", ".mvm-ci/runs/**/.mvm-cores-*/**/*"]
     reports:
       junit: .mvm-ci/junit.xml

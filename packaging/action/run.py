@@ -464,7 +464,7 @@ def make_archive(folders: list[Path], results: Path) -> Path:
     archive = results / f"{results.name}.tar.gz"
     names = [folder.name for folder in folders]
     # Cores have the secrets of their processes.
-    options = ["--ignore-failed-read", "--exclude=*/cores", "--exclude=.mvm-cores-*", "--exclude=.mvm-cores-*"]
+    options = ["--ignore-failed-read", "--exclude=*/cores", "--exclude=.mvm-cores-*"]
     succeeds("tar", "--create", "--gzip", *options, "--file", archive, "-C", folders[0].parent, *names)
     return archive
 
