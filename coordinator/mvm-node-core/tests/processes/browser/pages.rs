@@ -10,6 +10,7 @@ use super::{Browser, has_browser, page_of_others, site::Site, user::MARKUP};
 use crate::{
     cluster::{Cluster, wait},
     step,
+    support::{exchange, request},
 };
 
 const COMMIT: &str = "c633108f5e0d4b7a9c21e8f3a6b5d4c3e2f1a0b9";
@@ -270,7 +271,10 @@ fn a_login_allows_no_more_than_its_token_and_the_pages() {
     let tokens = site.cluster.directory().join("tokens.toml");
     fs::write(tokens, "").unwrap();
     wait("the login ends with its token", || {
-        match send("GET", "/", admin).status {
+        // The revocation cuts off a response that is under way.
+        let get = request("GET", "/", &[origin, ("cookie", admin)], b"");
+        let answer = exchange(site.cluster.address(1), &get);
+        match answer.map_err(|error| error.to_string())?.status {
             401 => Ok(()),
             status => Err(status.to_string()),
         }

@@ -29,6 +29,7 @@ fn a_push_is_followed_and_run_again_on_a_phone() {
     let first = project.push("heads/main", "Zoë", "First\n\nThe body");
     browser.lists(".subject", "innerText", &["First"]);
     browser.shows(".origin", "by Zoë");
+    browser.holds("document.querySelectorAll('.chip').length === 2");
     browser.click(".chip:last-child");
     browser.shows("#progress", "Waiting for test.");
     project.fail(&first[0]);
