@@ -347,8 +347,8 @@ fn help_tells_every_flag() {
             Usage: mvm-ci replay [OPTIONS] [RUN]
 
             Arguments:
-              [RUN]  The run folder of a workload or of a deterministic run, or a folder of runs to take the
-                     latest failed run from; `latest` takes it from --runs [default: latest]
+              [RUN]  A run directory, a pack, or a directory of runs to take the latest failed run from;
+                     `latest` takes it from --runs [default: latest]
 
             Options:
                   --test <DIR>                 Path of the test, if the run was on another host [default: the
@@ -367,6 +367,12 @@ fn help_tells_every_flag() {
                                                mvm-ci-runs]
                   --until <TIME>               Stops a deterministic run at this virtual time, such as 41.2s,
                                                and keeps its machines for `mvm-ci ssh`
+                  --repeat <TIMES>             Runs the faults of a workload on this many fresh seeds, on real
+                                               time, and counts failures
+                  --recorded                   Tests the inputs that the run has kept, instead of today's files;
+                                               the default for a pack
+                  --trust                      Lets a pack run its script and clients on this host, and use the
+                                               host's files and network
               -h, --help                       Print help (see more with '--help')
             exit 0
         "#]],
@@ -379,12 +385,12 @@ fn help_tells_every_flag() {
             Usage: mvm-ci shrink [OPTIONS] [RUN]
 
             Arguments:
-              [RUN]  The run folder of a workload that failed, or a folder of runs to take the latest failed run
-                     from; `latest` takes it from --runs [default: latest]
+              [RUN]  A run directory, a pack, or a directory of runs to take the latest failed run from;
+                     `latest` takes it from --runs [default: latest]
 
             Options:
-                  --test <DIR>                 Path of the test, if the run was on another host [default: the
-                                               recorded path]
+                  --test <DIR>                 Uses today's files of the test at this path [default: the run's
+                                               recorded inputs]
                   --for <DURATION>             Time limit for the search; Ctrl-C ends it sooner, and keeps the
                                                smallest schedule so far [default: 30m]
                   --cold                       Boots every machine from scratch instead of using snapshots and
@@ -398,6 +404,9 @@ fn help_tells_every_flag() {
                                                this QEMU display backend
                   --runs <PATH>                Parent folder of the run folders [env: MVM_CI_RUNS=] [default:
                                                mvm-ci-runs]
+                  --json                       Writes the result to standard output as a line of JSON
+                  --trust                      Lets a pack run its script and clients on this host, and use the
+                                               host's files and network
               -h, --help                       Print help (see more with '--help')
 
             Exit codes:
