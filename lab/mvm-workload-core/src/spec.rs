@@ -318,10 +318,10 @@ impl Spec {
     /// Returns why the topology no longer allows a saved fault, which a replay injects anyway.
     pub fn why_forbidden(&self, fault: &PlannedFault) -> Option<String> {
         let kind = fault.action.kind();
-        let mut hit = fault.machines.iter().flat_map(|it| self.sites.machine(it));
+        let mut hit = self.sites.0.iter().filter(|site| site.is_hit_by(fault));
         // Operator faults are checked when the client has declared them.
         let site = hit.find(|site| !kind.is_operator_fault() && !site.kinds.contains(&kind))?;
-        let spared = format!("the topology spares {} from {kind}", site.machine);
+        let spared = format!("the topology spares {} from {kind}", site.name());
         Some(site.omitted.get(&kind).cloned().unwrap_or(spared))
     }
 
