@@ -9,7 +9,7 @@ use crate::store::Blob;
 /// Entries by their absolute paths on the host that recorded them.
 pub type FileTree = BTreeMap<PathBuf, Entry>;
 
-/// What a path was.
+/// The recorded state of a path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Entry {

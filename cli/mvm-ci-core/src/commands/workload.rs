@@ -73,7 +73,7 @@ pub(super) struct Test {
     pub(super) files: Vec<PathBuf>,
     /// See [`Definition::compose_inputs`].
     pub(super) compose_inputs: Vec<PathBuf>,
-    /// What its runs keep, or were given.
+    /// The inputs that its runs keep, or are given.
     pub(super) inputs: Inputs,
     workload: Option<Spec>,
     tried: OnceCell<Result<(), String>>,

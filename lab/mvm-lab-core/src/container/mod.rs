@@ -17,7 +17,7 @@ use mvm_agent::{
 pub(crate) use self::copies::{Access, content_key, list};
 pub use self::copies::{CopyRules, archive};
 
-/// What a run needs of a container image, besides its root.
+/// The settings of a container image.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ImageSettings {
     /// Its name in the topology.

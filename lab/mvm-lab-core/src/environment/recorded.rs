@@ -15,7 +15,7 @@ use crate::container::{Access, ImageSettings};
 /// The name of the clients' machine. No machine of a topology can have it.
 pub(crate) const CLIENTS: &str = "(clients)";
 
-/// What an earlier run had from its host, in the place of this host's.
+/// The recorded resources of an earlier run, which replace those of this host.
 pub(crate) struct RecordedHost {
     pub(crate) cache: Cache,
     pub(crate) kernel: Kernel,
