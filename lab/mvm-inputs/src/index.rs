@@ -25,6 +25,9 @@ pub struct Index {
 }
 
 impl Index {
+    /// The name of the manifest among the blobs.
+    pub const SETTINGS: &str = "the test's settings";
+
     /// Reads the index of a run directory, if it has one.
     pub fn read(run: &Path) -> io::Result<Option<Index>> {
         match fs::read(run.join(INDEX)) {
@@ -43,9 +46,7 @@ impl Index {
     /// Returns all blobs with their names.
     pub fn blobs(&self) -> impl Iterator<Item = (&str, &Blob)> {
         let files = self.files.iter().map(|(name, blob)| (name.as_str(), blob));
-        [("the test's settings", &self.manifest)]
-            .into_iter()
-            .chain(files)
+        [(Index::SETTINGS, &self.manifest)].into_iter().chain(files)
     }
 
     /// Returns the names of the blobs that `store` lacks, and marks the others as used.

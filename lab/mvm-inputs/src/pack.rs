@@ -24,6 +24,7 @@ use crate::{
 pub const EXTENSION: &str = "mvmpack";
 const SIGNATURE: &str = "mvm-ci-pack";
 const VERSION: &str = "1\n";
+const DAMAGED: &str = "it is damaged, or was changed after packing";
 const BYTES_MAX: u64 = 8 << 30;
 const FILES_MAX: usize = 100_000;
 const PATH_BYTES_MAX: u64 = 1024;
@@ -123,12 +124,13 @@ pub fn is_pack(path: &Path) -> bool {
 /// Unpacks the run into the empty directory `run`, and its inputs into `store` if there is one.
 pub fn unpack(pack: impl Read, run: &Path, store: Option<&Store>) -> io::Result<()> {
     File::create(run.join(UNPACKED))?;
-    let mut archive = Archive::new(zstd::Decoder::new(pack)?);
+    let mut archive = Archive::new(Decoded(zstd::Decoder::new(pack)?));
     // The library would load extension headers of any size.
     let mut entries = archive.entries()?.raw(true);
     let first = entries.next().and_then(Result::ok);
     let first = first.filter(|entry| *entry.path_bytes() == *SIGNATURE.as_bytes());
-    let first = first.ok_or_else(|| io::Error::other("it is not a file of `mvm-ci pack`"))?;
+    let first =
+        first.ok_or_else(|| io::Error::other("it is damaged, or not a file of `mvm-ci pack`"))?;
     let version = io::read_to_string(first.take(16))?;
     require(version == VERSION, "it needs a newer mvm-ci")?;
     let (mut budget, mut long_name, mut blobs) = (Budget::default(), None, BTreeSet::new());
@@ -151,7 +153,7 @@ pub fn unpack(pack: impl Read, run: &Path, store: Option<&Store>) -> io::Result<
             .all(|it| matches!(it, Component::Normal(_)));
         require(
             kind.is_file() && is_plain,
-            format!("{name} is not a regular file within it"),
+            format!("{DAMAGED}: {name} is not a regular file within it"),
         )?;
         budget.spend(&place, entry.size())?;
         if let Ok(path) = place.strip_prefix("run") {
@@ -165,11 +167,24 @@ pub fn unpack(pack: impl Read, run: &Path, store: Option<&Store>) -> io::Result<
     // Otherwise a pack could get at other files of the store by their hashes.
     let index = Index::read(run)?.filter(|_| store.is_some());
     for (name, blob) in index.iter().flat_map(Index::blobs) {
-        require(blobs.contains(blob), format!("it lacks {}", quoted(name)))?;
+        require(
+            blobs.contains(blob),
+            format!("{DAMAGED}: it lacks {}", quoted(name)),
+        )?;
     }
     // The checksum is at the end.
     let rest = io::copy(&mut archive.into_inner().take(1 << 20), &mut io::sink())?;
     require(rest < 1 << 20, "it has data after its end")
+}
+
+/// Tells the errors of a decoder from those of writing its output.
+struct Decoded<R>(R);
+
+impl<R: Read> Read for Decoded<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read(buffer);
+        read.map_err(|error| io::Error::new(error.kind(), format!("{DAMAGED}: {error}")))
+    }
 }
 
 /// The size of a pack so far.

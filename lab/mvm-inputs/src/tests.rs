@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::{
     Blob, Index, Store,
-    credentials::{Concern, concern},
+    credentials::{Concern, concern, passwords},
     is_untrusted, pack,
 };
 
@@ -65,7 +65,8 @@ fn a_truncated_pack_is_refused() {
     for length in [0, 10, whole.len() / 2, whole.len() - 1] {
         let (_home, store, run) = user();
         assert!(
-            pack::unpack(&whole[..length], &run, Some(&store)).is_err(),
+            pack::unpack(&whole[..length], &run, Some(&store))
+                .is_err_and(|it| it.to_string().contains("damaged")),
             "{length}"
         );
     }
@@ -121,11 +122,16 @@ fn only_plain_files_within_the_limits_are_unpacked() {
 #[test]
 fn credentials_and_cores_are_recognized() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let suspect = Some(Concern::Credentials);
+    let [named, suspect, second] =
+        [None, Some(1), Some(2)].map(|it| Some(Concern::Credentials(it)));
+    let own = passwords(br#"[{"password": "Zq\"8"}, {"password":"","user":"x"}]"#);
     for (name, text, expected) in [
-        ("/t/pw, a secret", "x", suspect),
-        ("/t/.env", "A=1", suspect),
-        ("/home/a/.ssh/id_ed25519", "", suspect),
+        ("/t/pw, a secret", "x", named),
+        ("/t/.env", "A=1", named),
+        ("/home/a/.ssh/id_ed25519", "", named),
+        ("/t/redis.conf", "port 1\nrequirepass x\n", second),
+        ("/t/users.acl", "user a on >Zq\"8", suspect),
+        ("run/db.log", "password authentication failed", None),
         ("/t/a.pem", "-----BEGIN EC PRIVATE KEY-----", suspect),
         ("/t/compose.yaml", "POSTGRES_PASSWORD: example", suspect),
         ("/t/client.py", "API_TOKEN = 'x'", suspect),
@@ -136,6 +142,10 @@ fn credentials_and_cores_are_recognized() {
         ("run/x", "\x7fELF............\x04\0", Some(Concern::Core)),
     ] {
         fs::write(&file, text).unwrap();
-        assert_eq!(concern(name, file.path()).unwrap(), expected, "{text}");
+        assert_eq!(
+            concern(name, file.path(), &own).unwrap(),
+            expected,
+            "{text}"
+        );
     }
 }

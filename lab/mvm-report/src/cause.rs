@@ -52,10 +52,11 @@ impl LikelyCause {
         }
     }
 
-    /// Adds the lines of a log that are near the failure.
-    pub(crate) fn add_log(&mut self, file: &str, log: &str) {
+    /// Adds the lines of a log that are near the failure. Returns whether it has any with a time.
+    pub(crate) fn add_log(&mut self, file: &str, log: &str) -> bool {
         let (failure, mut near) = (self.failure_at_ms, VecDeque::new());
         let mut lines = log.lines().filter_map(split_time).peekable();
+        let has_times = lines.peek().is_some();
         // Times in logs are rounded to milliseconds.
         while let Some(line) = lines.next_if(|(at_ms, _)| *at_ms <= failure + 0.5) {
             near.truncate(LINES_BEFORE - 1);
@@ -71,6 +72,7 @@ impl LikelyCause {
         all.sort_by(|one, other| distance(one).total_cmp(&distance(other)));
         all.truncate(LINES_MAX);
         all.sort_by(|one, other| one.at_ms.total_cmp(&other.at_ms));
+        has_times
     }
 }
 

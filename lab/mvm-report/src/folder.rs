@@ -119,13 +119,19 @@ pub fn likely_cause(folder: &Path) -> Option<LikelyCause> {
         Some(Focus::of_moment(at_ms as f64, &[]))
     })?;
     let mut cause = LikelyCause::new(focus, &story.bands);
-    for Log { file, .. } in &inputs.logs {
-        let mut machines = story.machines.iter();
-        if machines.any(|machine| file.starts_with(&format!("{}-", machine.name)))
-            && !file.ends_with("-console.log")
-        {
-            // The page's part of a long log may lack the moment.
-            cause.add_log(file, &bounded(&folder.join(file)).unwrap_or_default());
+    // The page's part of a long log may lack the moment.
+    let mut add =
+        |file: &str| cause.add_log(file, &bounded(&folder.join(file)).unwrap_or_default());
+    let names = || story.machines.iter().map(|it| format!("{}-", it.name));
+    for name in names() {
+        let (console, mut has_times) = (format!("{name}console.log"), false);
+        for Log { file, .. } in &inputs.logs {
+            let owner = names().filter(|it| file.starts_with(it)).max();
+            has_times |= owner.as_ref() == Some(&name) && *file != console && add(file);
+        }
+        // The output of a service may have times only on the console.
+        if !has_times && inputs.logs.iter().any(|log| log.file == console) {
+            add(&console);
         }
     }
     Some(cause)
@@ -135,9 +141,15 @@ pub fn likely_cause(folder: &Path) -> Option<LikelyCause> {
 pub fn next_commands(folder: &Path) -> impl Iterator<Item = (&'static str, &'static str)> {
     let has = |file| folder.join(file).exists();
     let has_violation = workload(folder).is_some_and(|run| run.has_violation());
+    let index = bounded(&folder.join("inputs.json")).unwrap_or_default();
+    let index: serde_json::Value = serde_json::from_str(&index).unwrap_or_default();
+    let regress = match has("unpacked-run") || index["is_untrusted"] == true {
+        true => "regress --test DIR",
+        false => "regress",
+    };
     let commands = [
         has("simulation.json").then_some(("debug", "Inspect any moment")),
-        has_violation.then_some(("regress", "Save a regression test")),
+        has_violation.then_some((regress, "Save a regression test")),
         has("inputs.json").then_some(("pack", "Share it as one file")),
     ];
     commands.into_iter().flatten()
@@ -270,6 +282,11 @@ mod tests {
         let page = fs::read_to_string(write(folder.path()).unwrap()).unwrap();
         assert!(page.contains("n1-db | &lt;"));
         assert!(page.contains("mvm-ci regress") && !page.contains("mvm-ci debug"));
+        put("n1-db.log", "no time\n");
+        let cause = likely_cause(folder.path()).unwrap().to_string();
+        assert!(cause.contains("20000.000 s  n1-console"), "{cause}");
+        put("inputs.json", r#"{"is_untrusted": true}"#);
+        assert!(next_commands(folder.path()).any(|it| it.0 == "regress --test DIR"));
     }
 
     #[test]

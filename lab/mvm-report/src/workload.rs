@@ -33,8 +33,9 @@ impl Folder {
         let (Folder::Relative(path) | Folder::Name(path)) = self;
         // A leading dash would make it a flag.
         let prefix = if path.starts_with('-') { "./" } else { "" };
-        let words = ["mvm-ci".into(), verb.into(), format!("{prefix}{path}")];
-        command(verb, label, &words)
+        let mut words = Vec::from_iter(format!("mvm-ci {verb}").split(' ').map(String::from));
+        words.push(format!("{prefix}{path}"));
+        command(&words[1], label, &words)
     }
 }
 

@@ -83,3 +83,8 @@ with tempfile.TemporaryDirectory() as directory:
     assert [event.text for event in run.events[1:]] == ["later", "the run ended: failed"]
     assert repr(run.operations()) == "   0    0.002400s  a: process 0 ok read null"
     assert [(it.time, it.text) for it in run.logs()] == [(0.0015, "b: first"), (0.0045, "a: second")]
+    for reference, time in [("lost", 0.004999), ("another", 0.002999)]:
+        named = {"reference": reference, "completion": {"time": 4_100_000}}
+        verdict = {"findings": [{"culprit": 0, "operations": [named]}]}
+        Path(directory, "verdict.json").write_text(json.dumps(verdict))
+        assert Timeline(Path(directory)).failure.time == time

@@ -80,6 +80,14 @@ impl<'a> FreshRuns<'a> {
         mut series: Series<'_>,
     ) -> CommandResult<Report> {
         while series.remaining() > 0 && !self.is_interrupted {
+            let (next, last) = (
+                self.started + 1,
+                self.started.saturating_add(series.remaining()),
+            );
+            run::print_text(
+                self.json,
+                &format!("{name}: starting run {next} of {last}\n"),
+            )?;
             self.batch(name, test, &mut series).await?;
         }
         let report = series.conclude(&test.scenario.topology.policy());

@@ -11,7 +11,7 @@ use std::{
 
 use mvm_inputs::{
     Index, Store,
-    credentials::{Concern, concern},
+    credentials::{Concern, concern, passwords},
     pack::{self, EXTENSION, Item},
 };
 use mvm_lab_core::{control::POINTER, run_folder::shell_line, runs_directory};
@@ -28,7 +28,14 @@ use crate::{
 };
 
 /// Directories whose files are counted instead of listed.
-const SUMMED: [&str; 3] = ["run/", "/usr/", "/lib/"];
+const SUMMED: [&str; 6] = [
+    "run/collected/",
+    "run/cores/",
+    "run/shared/",
+    "run/",
+    "/usr/",
+    "/lib/",
+];
 
 #[derive(Debug, thiserror::Error)]
 enum PackError {
@@ -108,12 +115,23 @@ fn warnings(items: &[Item], index: Option<&Index>) -> io::Result<Vec<String>> {
     let left_out = index.map_or(&all[..], |it| &it.left_out).iter();
     let lacks = |it: &String| format!("a replay will lack {}", it.replace(char::is_control, "?"));
     let mut warnings = Vec::from_iter(left_out.map(lacks));
+    let mut own = Vec::new();
+    for item in items {
+        if ["run/workload.json", Index::SETTINGS].contains(&&*item.name) {
+            own.extend(passwords(&fs::read(&item.source)?));
+        }
+    }
     for item in items {
         let name = quoted(&item.name);
-        warnings.extend(concern(&item.name, &item.source)?.map(|found| match found {
-            Concern::Credentials => format!("{name} may have credentials"),
-            Concern::Core => format!("{name} is a core, with any secrets of its process"),
-        }));
+        warnings.extend(
+            concern(&item.name, &item.source, &own)?.map(|found| match found {
+                Concern::Credentials(Some(line)) => {
+                    format!("{name} may have credentials: line {line}")
+                }
+                Concern::Credentials(None) => format!("{name} may have credentials"),
+                Concern::Core => format!("{name} is a core, with any secrets of its process"),
+            }),
+        );
     }
     Ok(warnings)
 }

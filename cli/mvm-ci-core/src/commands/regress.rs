@@ -64,11 +64,13 @@ pub(super) async fn regress(arguments: RegressArgs) -> CommandResult<CommandOutc
     }
     // The seed only names the file.
     record.seed = derive_seed(record.seed, &jiff::Timestamp::now().to_string());
+    record.consistency = spec.settings().map(|it| it.level.to_string());
     let regression = Regression {
         record: Record { test, ..record },
         before,
         is_cold: arguments.run.cold,
         servers: Some(spec.server_count()),
+        changed: None,
     };
     let file = regression
         .write()

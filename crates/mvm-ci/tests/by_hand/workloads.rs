@@ -138,6 +138,15 @@ fn a_regression_test_fails_until_the_fix() {
     let junit = test.read(".", "junit.xml");
     assert!(junit.contains("12 times before, 0 of 3 now"), "{junit}");
     let saved = test.read(".", file);
+    let weaker = TOPOLOGY.replace("port =", "consistency = \"sequential\", port =");
+    test.write("topology.toml", &weaker);
+    let said = test.expect(&format!("test {file}"), 3, "consistency level has changed");
+    assert!(said.contains("starting run 1 of 3"), "{said}");
+    let mut renamed: Value = serde_json::from_str(&saved).unwrap();
+    renamed["faults"] = serde_json::json!([{"at_ms": 0, "lasts_ms": 1, "fault": "partition",
+        "target": "one", "machines": ["gone"]}]);
+    test.write(file, &renamed.to_string());
+    test.expect(&format!("test {file}"), 3, "no such machine");
     test.write(file, &saved.replace("\n  \"servers\": ", "\"servers\": 9"));
     test.expect(&format!("test {file}"), 3, "the number of servers");
 }

@@ -85,10 +85,16 @@ def describe(value: dict[str, Any]) -> str:
     return machine + text + status
 
 
-def failure_of(ended: dict[str, Any]) -> tuple[int, str, dict[str, Any]]:
+def failure_of(ended: dict[str, Any], directory: Path) -> tuple[int, str, dict[str, Any]]:
     """Returns the decisive evidence of a run's last event, at the end of its millisecond."""
     found = (ended.get("evidence") or [ended])[0]
     at_ms = ended["at_ms"] if found.get("at_ms") is None else found["at_ms"]
+    # The evidence has the time of the first suspicion, and may name another operation.
+    with suppress(OSError, IndexError, *UNREADABLE):
+        finding = json.loads((directory / "verdict.json").read_bytes())["findings"][0]
+        named = finding["operations"][finding["culprit"]]
+        if named["reference"] in found["message"]:
+            at_ms = (named["completion"] or named["invocation"])["time"] // 10**6
     at_us = min(int(at_ms) * 1000 + 999, round(ended["at_ms"] * 1000))
     message = re.sub(r"^Traceback .*\n( .*\n)*", "", found["message"])
     return at_us, f"failure: {message}", {**found, "event": "failure"}
@@ -114,7 +120,7 @@ class Timeline:
                 if value.get("level") != "debug" and not is_implied:
                     listed.append((round(value["at_ms"] * 1000), describe(value), value))
                 if value["event"] == "run_ended" and value["verdict"] in ("failed", "unknown"):
-                    listed.insert(-1, failure_of(value))
+                    listed.insert(-1, failure_of(value, directory))
         # Otherwise a replay would continue beyond the end, and must stop just before it.
         self.is_complete: bool = end is not None and end["verdict"] != "interrupted"
         last_us = end["at_ns"] // 1000 if end else max((event[0] for event in listed), default=0)

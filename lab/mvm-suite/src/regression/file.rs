@@ -1,6 +1,7 @@
 //! The file of a regression test: a part of `workload.json`, and its measured failures.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::{self, Write as _},
     path::{Path, PathBuf},
@@ -17,7 +18,10 @@ use crate::hunt::directories::children;
 const SUFFIX: &str = ".regression.json";
 /// The keys of the file. The other keys of a record may describe the host.
 const KEYS: &str = "version test selection cold servers seed turn kind dequeues clients time_ms \
-                    broken denied property exits failed runs leader_change first_leader faults";
+                    broken denied property exits consistency failed runs checksum leader_change \
+                    first_leader faults";
+/// The keys that the measured rate does not depend on.
+const UNMEASURED: [&str; 6] = ["version", "test", "seed", "failed", "runs", "checksum"];
 
 /// The file is unreadable or malformed.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +39,8 @@ pub struct Regression {
     pub is_cold: bool,
     /// Their number of servers. Among others, the same machines may be no majority.
     pub servers: Option<usize>,
+    /// What has changed since they were measured. Such a test can fail, but cannot pass.
+    pub changed: Option<&'static str>,
 }
 
 #[derive(Deserialize)]
@@ -72,6 +78,12 @@ impl Regression {
         let text = mvm_text::read(path).map_err(|why| error(&why))?;
         let mut record = Record::parse(text.as_bytes()).map_err(|why| error(&why))?;
         let keys: FurtherKeys = serde_json::from_str(&text).map_err(|why| error(&why))?;
+        let all: BTreeMap<String, Value> =
+            serde_json::from_str(&text).map_err(|why| error(&why))?;
+        if let Some(key) = all.keys().find(|key| !KEYS.split(' ').any(|it| it == *key)) {
+            return Err(error(&format!("it has the unknown key {}", quoted(key))));
+        }
+        let is_edited = all.get("checksum") != Some(&checksum(|key| all.get(key)));
         let FurtherKeys { failed, runs, .. } = keys;
         if failed > runs || !record.has_failure() {
             return Err(error(
@@ -85,6 +97,7 @@ impl Regression {
             before: Tally { runs, failed },
             is_cold: keys.cold,
             servers: keys.servers,
+            changed: is_edited.then_some("the schedule"),
         })
     }
 
@@ -103,6 +116,7 @@ impl Regression {
         let mut all = serde_json::to_value(record)?;
         (all["failed"], all["runs"]) = (self.before.failed.into(), self.before.runs.into());
         (all["cold"], all["servers"]) = (self.is_cold.into(), self.servers.into());
+        all["checksum"] = checksum(|key| all.get(key));
         let kept = KEYS.split(' ').filter_map(|key| Some((key, all.get(key)?)));
         let kind = all["broken"].as_str().unwrap_or("property");
         let path =
@@ -154,6 +168,29 @@ impl Regression {
         own.memory_mib = flags.memory_mib.or(own.memory_mib);
         let conflict = conflicts.into_iter().find(|(_, differs)| *differs);
         conflict.map_or(Ok(()), |(flag, _)| Err(flag))
+    }
+}
+
+/// Hashes the file's own values with FNV-1a. Users commit the result, so it must never change.
+fn checksum<'a>(get: impl Fn(&str) -> Option<&'a Value>) -> Value {
+    let keys = KEYS.split(' ').filter(|key| !UNMEASURED.contains(key));
+    let values = keys.filter_map(|key| Some((key, get(key)?.clone())));
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let text = canonical(&values.collect());
+    format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step)).into()
+}
+
+/// Ignores the order of keys, and how a formatter spells or rounds numbers.
+fn canonical(value: &Value) -> String {
+    match value {
+        Value::Object(map) => {
+            let sorted = BTreeMap::from_iter(map).into_iter();
+            let pairs = sorted.map(|(key, it)| format!("{key}:{}", canonical(it)));
+            format!("{{{}}},", String::from_iter(pairs))
+        }
+        Value::Array(items) => format!("[{}],", String::from_iter(items.iter().map(canonical))),
+        Value::Number(number) => format!("{:.11e},", number.as_f64().unwrap_or_default()),
+        _ => format!("{value},"),
     }
 }
 

@@ -38,6 +38,7 @@ pub struct Series<'a> {
     /// The failure that is counted, by default the workload's.
     pub failure: FailureSignature,
     before: Option<Tally>,
+    changed: Option<&'a str>,
     wanted: u32,
     now: Tally,
     counted: Vec<Report>,
@@ -52,6 +53,7 @@ impl<'a> Series<'a> {
             planned,
             failure: FailureSignature::of_workload(planned),
             before: None,
+            changed: None,
             wanted,
             now: Tally::default(),
             counted: Vec::new(),
@@ -60,9 +62,10 @@ impl<'a> Series<'a> {
     }
 
     /// Begins a regression test, which ends at the first run that does not pass.
-    pub fn confirming(planned: &'a Record, before: Tally) -> Series<'a> {
+    pub fn confirming(planned: &'a Record, before: Tally, changed: Option<&'a str>) -> Series<'a> {
         Series {
             before: Some(before),
+            changed,
             ..Series::new(planned, runs_needed(before).unwrap_or(RUNS_MIN))
         }
     }
@@ -151,6 +154,9 @@ impl<'a> Series<'a> {
         {
             add(why);
             self.counted.push(run);
+        } else if let (0, Some(what)) = (failed, self.changed) {
+            let why = format!("{what} has changed; measure the rate again with `mvm-ci regress`");
+            add(Evidence::new(Code::NothingTested, why));
         } else if failed == 0 && self.before.is_some_and(|it| runs_needed(it).is_none()) {
             let why = "the measured rate is too low to tell whether the failure is fixed";
             add(Evidence::new(Code::NothingTested, why));

@@ -66,9 +66,12 @@ fn only_enough_passes_with_their_faults_confirm_a_fix() {
         (10, &unaimed, None, Unknown, "could not happen"),
         (10, &calm, None, Unknown, "could not happen"),
         (1, &sound, None, Unknown, "too low to tell"),
+        (20, &sound, None, Unknown, "measure the rate again"),
+        (20, &planned, Some(Code::Anomaly), Failed, "1 of 1 now"),
     ] {
         write(folder.path(), RECORD_FILE, run);
-        let mut series = Series::confirming(&planned, tally(failed, 20));
+        let mut series =
+            Series::confirming(&planned, tally(failed, 20), (failed == 20).then_some("it"));
         while series.remaining() > 0 {
             let evidence = code.map(|code| Evidence::new(code, ""));
             series.add(Report {
@@ -141,6 +144,7 @@ fn a_file_has_nothing_of_the_host_and_is_found_even_if_damaged() {
         test: own.display().to_string(),
         selection: flags.clone(),
         spans_ms: Vec::new(),
+        consistency: Some("sequential".to_owned()),
         ..record(&[1, 3])
     };
     let saved = Regression {
@@ -148,6 +152,7 @@ fn a_file_has_nothing_of_the_host_and_is_found_even_if_damaged() {
         before: tally(10, 20),
         is_cold: true,
         servers: Some(3),
+        changed: None,
     };
     let path = saved.write().unwrap();
     let text = fs::read_to_string(&path).unwrap();
@@ -167,7 +172,24 @@ fn a_file_has_nothing_of_the_host_and_is_found_even_if_damaged() {
         [1, 0]
     );
 
-    for damaged in [&text[..40], &text.replace("\"runs\": 20", "\"runs\": 2")] {
+    for (key, value, is_changed) in [
+        ("runs", json!(30), false),
+        ("faults", json!([]), true),
+        ("time_ms", json!(9001), true),
+        ("consistency", json!("eventual"), true),
+        ("checksum", json!(null), true),
+    ] {
+        let mut all: serde_json::Value = serde_json::from_str(&text).unwrap();
+        all[key] = value;
+        fs::write(&path, all.to_string()).unwrap();
+        let changed = Regression::read(&path).unwrap().changed;
+        assert_eq!(changed.is_some(), is_changed, "{key}");
+    }
+    for damaged in [
+        &*text.replace("cold", "clod"),
+        &text[..40],
+        &text.replace("\"runs\": 20", "\"runs\": 2"),
+    ] {
         fs::write(&path, damaged).unwrap();
         let error = Regression::read(&Regression::find(&own)[0]).unwrap_err();
         assert!(error.to_string().contains("safety-000000.regression.json"));

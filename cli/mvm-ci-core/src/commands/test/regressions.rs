@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use mvm_suite::regression::{Regression, RegressionError};
-use mvm_workload_core::spec::Spec;
+use mvm_workload_core::{record::Record, spec::Spec};
 
 use super::super::{
     output,
@@ -21,7 +21,9 @@ struct Excluded(String, &'static str);
 
 /// The topology has changed, so the faults might fail a sound system, or pass a broken one.
 #[derive(Debug, thiserror::Error)]
-#[error("the faults of the regression test {0} could not happen: {1}; edit or remove that file")]
+#[error(
+    "the faults of the regression test {0} could not happen: {1}; remove that file, and measure again with `mvm-ci regress`"
+)]
 struct Outdated(String, String);
 
 exit_code!(USAGE for Excluded, RegressionError);
@@ -66,13 +68,26 @@ pub(super) fn load(name: &str, arguments: &TestArgs) -> CommandResult<(Test, Reg
     if let Err(flag) = regression.apply(&flags.selection) {
         return Err(Excluded(name.to_owned(), flag).into());
     }
-    let (record, request) = (&regression.record, regression.record.request());
-    let test = Test::load(record.test.as_ref(), request, true, &BTreeMap::new())?;
-    let spec = Spec::new(&test.scenario.topology, record.request())?;
+    let load = |it: &Record| -> CommandResult<_> {
+        let test = Test::load(it.test.as_ref(), it.request(), true, &BTreeMap::new())?;
+        Ok((Spec::new(&test.scenario.topology, it.request())?, test))
+    };
+    let (record, mut calm) = (&regression.record, regression.record.clone());
+    calm.faults.clear();
+    let (spec, test) = load(record).map_err(|error| match load(&calm) {
+        Ok(_) => Outdated(name.to_owned(), error.to_string()).into(),
+        Err(_) => error,
+    })?;
+    if record.consistency != spec.settings().map(|it| it.level.to_string()) {
+        regression.changed.get_or_insert("the consistency level");
+    }
     let then = regression.servers.filter(|it| *it != spec.server_count());
     let resized = then.map(|then| format!("the number of servers is no longer {then}"));
     if let Some(why) = resized.or(record.faults.iter().find_map(|it| spec.why_forbidden(it))) {
         return Err(Outdated(name.to_owned(), why).into());
+    }
+    if let Some(what) = regression.changed {
+        tracing::warn!("{name} cannot pass: {what} has changed since its measurement");
     }
     Ok((test, regression))
 }

@@ -281,7 +281,7 @@ impl Suite<'_> {
             }
             options
         };
-        let series = Series::confirming(&regression.record, regression.before);
+        let series = Series::confirming(&regression.record, regression.before, regression.changed);
         let fresh = FreshRuns::new(&options, self.arguments.json, jobs)?;
         let report = fresh.complete(name, test, series).await?;
         if let Some(junit) = &self.junit {
