@@ -8,7 +8,7 @@ use mvm_verdict::{Code, Conclusion, Effect, Finding, Verdict};
 use mvm_workload_core::record::{Record, ViolationKind};
 use serde::{Deserialize as _, Serialize};
 
-use crate::hunt::directories::read_verdict;
+use crate::directories::read_verdict;
 
 /// The end of a run, compared with the original failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -1,5 +1,6 @@
 //! Loads tests, adds up the episodes of hunts, and turns failures into regression tests.
 
+pub mod directories;
 pub mod failure;
 mod guards;
 pub mod hunt;

@@ -18,13 +18,11 @@ use mvm_lab_core::{
 };
 use mvm_machine_core::status::Status;
 use mvm_suite::{
+    directories::has_failed,
     failure::{FailureSignature, Recurrence},
-    hunt::{
-        directories::has_failed,
-        explain::{
-            Sample, Samples, branch_path,
-            findings::{self, Finding},
-        },
+    hunt::explain::{
+        Sample, Samples, branch_path,
+        findings::{self, Finding},
     },
 };
 use mvm_text::{counted, duration::show, listed, quoted};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use mvm_lab_core::{run_folder::shell_line, simulation::RECORD};
-use mvm_suite::hunt::directories::{children, find_shards, has_failed, is_run};
+use mvm_suite::directories::{children, find_shards, has_failed, is_run};
 use mvm_text::quoted;
 use mvm_workload_core::record::RECORD_FILE;
 use serde_json::Value;

@@ -16,7 +16,7 @@ use mvm_inputs::{
 };
 use mvm_lab_core::{control::POINTER, run_folder::shell_line, runs_directory};
 use mvm_machine_core::cache::Cache;
-use mvm_suite::hunt::directories::is_run;
+use mvm_suite::directories::is_run;
 use mvm_text::{counted, quoted};
 use serde_json::json;
 use tempfile::TempDir;

@@ -5,7 +5,7 @@ use std::{fs, time::Instant};
 use mvm_clock::derive_seed;
 use mvm_lab_core::runner::RunOptions;
 use mvm_suite::{
-    hunt::directories::has_failed,
+    directories::has_failed,
     regression::{Race, Regression, Series, candidates, runs_needed},
 };
 use mvm_text::counted;

@@ -28,7 +28,7 @@ pub(super) struct CommandOutcome {
     pub(super) exit_code: u8,
     #[serde(flatten)]
     keys: Value,
-    /// An object that earlier releases promise as the last line. It gets the key `result`.
+    /// An object that earlier releases print as the last line. It gets the key `result`.
     #[serde(skip)]
     pub(super) last_line: Option<Value>,
 }

@@ -16,7 +16,7 @@ use mvm_lab_core::{
 };
 use mvm_machine_core::accelerator::Accelerator;
 use mvm_report::LikelyCause;
-pub(super) use mvm_suite::hunt::directories::read_verdict;
+pub(super) use mvm_suite::directories::read_verdict;
 use mvm_verdict::Verdict;
 use rustix::io::Errno;
 

@@ -10,12 +10,8 @@ use mvm_lab_core::runs_directory::SHARD_FILE;
 use mvm_text::{counted, listed, quoted};
 use mvm_verdict::Verdict;
 
-use super::{
-    directories::{children, find_shards, has_failed},
-    episode::Episode,
-    result::HuntResult,
-    shard::ShardRecord,
-};
+use super::{episode::Episode, result::HuntResult, shard::ShardRecord};
+use crate::directories::{children, find_shards, has_failed};
 
 /// A message lists this many missing shards.
 const MISSING_MAX: usize = 50;

@@ -1,7 +1,6 @@
 //! The results of hunts: episodes add up to a [`HuntResult`], which a shard saves and a merge adds
 //! up. The command line runs the episodes, and prints.
 
-pub mod directories;
 mod episode;
 mod evidence;
 pub mod explain;

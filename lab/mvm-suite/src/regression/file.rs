@@ -13,7 +13,7 @@ use mvm_workload_core::{record::Record, shrink::Tally};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::hunt::directories::children;
+use crate::directories::children;
 
 const SUFFIX: &str = ".regression.json";
 /// The keys of the file. The other keys of a record may describe the host.

@@ -12,7 +12,7 @@ use mvm_workload_core::{
     shrink::Tally,
 };
 
-use crate::hunt::directories::read_verdict;
+use crate::directories::read_verdict;
 
 /// A file in the result of `shrink`, with the record of its original.
 pub const UNSHRUNK_FILE: &str = "unshrunk.json";

@@ -14,7 +14,10 @@ use mvm_lab_core::{
 };
 use mvm_property::Properties;
 use mvm_report::REPORT;
-use mvm_suite::hunt::{Episode, HuntScope, Shards, directories::is_run};
+use mvm_suite::{
+    directories::is_run,
+    hunt::{Episode, HuntScope, Shards},
+};
 use mvm_text::quoted;
 use mvm_verdict::{Conclusion, Verdict};
 use serde_json::{Value, json};
