@@ -15,7 +15,11 @@ const SIMULATED: [&str; 5] = [
 ];
 
 /// Files and folders of those that are exempt, with the reason.
-const ON_HOST: [(&str, &str); 14] = [
+const ON_HOST: [(&str, &str); 15] = [
+    (
+        "lab/mvm-lab-core/src/inputs/run.rs",
+        "it compares the times of the host's files",
+    ),
     (
         "lab/mvm-lab-core/src/postmortem/mod.rs",
         "it follows the deterministic part",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import pdb
+import pdb  # noqa: T100
 import signal
 from contextlib import suppress
 from types import FrameType
@@ -20,7 +20,7 @@ class TerminalPdb(pdb.Pdb):
         self._engine = engine
         if engine.tell("test", {"at_breakpoint": False}):
             with suppress(OSError):
-                keyboard, screen = open("/dev/tty"), open("/dev/tty", "w", buffering=1)
+                keyboard, screen = open("/dev/tty"), open("/dev/tty", "w", buffering=1)  # noqa: SIM115
                 super().__init__(stdin=keyboard, stdout=screen, nosigint=True, readrc=False)
                 return
         raise MachineError("breakpoint() needs a terminal: remove it, or run the test at one")

@@ -15,7 +15,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(1 << 32);
 
 impl Definition {
     /// Checks its names, references and ranges, without reading the host. The caller must still
-    /// judge [`Definition::visit_paths`] and [`Topology::host_access`].
+    /// check [`Definition::visit_paths`] and [`Topology::host_access`].
     pub fn validate(&self) -> Result<(), String> {
         let Definition { name, topology, .. } = self;
         let is_odd = |letter: char| letter == '/' || letter.is_control();
