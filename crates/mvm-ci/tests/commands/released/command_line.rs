@@ -12,7 +12,8 @@ const LAST_HELP: &str =
     include_str!("../../../../../coordinator/mvm-node-core/tests/released/e267d37b/cli.txt");
 
 /// Options whose default is another one on purpose: the log's names the crates that there are.
-const DEFAULT_CHANGED: [&str; 1] = ["log"];
+/// Without `--test`, a run that has kept its inputs is debugged with those.
+const DEFAULT_CHANGED: [&str; 2] = ["log", "test"];
 
 #[test]
 fn every_command_takes_what_it_took() {
