@@ -47,6 +47,12 @@ impl Invariants {
             Some((entry.job.clone(), entry.workflow.frames.len()))
         };
         let before = named.as_ref().and_then(|(job, _)| seen(queue, job));
+        // Any command may have ended a job, such as one whose dependency was cancelled.
+        if matches!(command.change, Change::Retry { .. }) {
+            let jobs = queue.jobs.values().map(|entry| &entry.job);
+            let ended = jobs.filter(|job| job.state.is_finished());
+            self.ended.extend(ended.map(|job| job.id.clone()));
+        }
         let outcome = queue.apply(command);
         let first = self.seen.insert(command.request.clone());
         if let Some((job, token)) = &named {
@@ -70,12 +76,6 @@ impl Invariants {
     }
 
     fn effect(&mut self, queue: &Queue, change: &Change, effect: &Effect) -> Result<(), String> {
-        if let Change::Finish { job, .. } | Change::Expire { job, .. } = change
-            && let Effect::Ended { state, .. } = effect
-            && state.is_finished()
-        {
-            self.ended.insert(job.clone());
-        }
         match (change, effect) {
             (
                 Change::Submit { spec, tick, .. },
@@ -137,11 +137,8 @@ impl Invariants {
                     return Err(format!("an expiry completed {job}"));
                 }
             }
-            (Change::Park { job, .. }, Effect::Parked { state, .. }) => {
+            (Change::Park { job, .. }, Effect::Parked { .. }) => {
                 self.live.remove(job);
-                if state.is_finished() {
-                    self.ended.insert(job.clone());
-                }
             }
             (Change::Retry { job, .. }, Effect::Retried) => {
                 let key = |job: &Job| job.spec.concurrency.as_ref().map(|of| of.key.clone());
