@@ -147,7 +147,9 @@ fn fill_with_backups() {
     wait("the metrics show two backups and their room", || {
         let metrics = Exposition::prometheus(&get(node, "/metrics").unwrap().text())?;
         let value = |name| metrics.sum(name, &[]) as u64;
-        let is_shown = value("mvm_ci_backups_bytes") == 140 * MIB
+        // The figures also fit the moment at which the third file was still empty.
+        let is_shown = !path(1).exists()
+            && value("mvm_ci_backups_bytes") == 140 * MIB
             && value("mvm_ci_last_backup_timestamp_seconds") == 3
             && value("mvm_ci_database_bytes") > 0
             && (64..116).contains(&(value("mvm_ci_data_dir_free_bytes") / MIB));
