@@ -177,7 +177,7 @@ pub fn unpack(pack: impl Read, run: &Path, store: Option<&Store>) -> io::Result<
     require(rest < 1 << 20, "it has data after its end")
 }
 
-/// Tells the errors of a decoder from those of writing its output.
+/// Separates the errors of a decoder from those of writing its output.
 struct Decoded<R>(R);
 
 impl<R: Read> Read for Decoded<R> {
