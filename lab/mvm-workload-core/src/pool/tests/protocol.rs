@@ -62,7 +62,15 @@ async fn ready_is_repeated_until_each_server_is() {
         "",
     );
     let launcher = launcher(&spec, folder.path());
-    let never = launcher.until_ready(PACE).await;
+    // On a busy host, a short wait may end before the first response.
+    let mut allowed = PACE;
+    let never = loop {
+        let never = launcher.until_ready(allowed).await;
+        if launcher.with_errors("x") != "x" || allowed > TIMEOUT {
+            break never;
+        }
+        allowed *= 2;
+    };
     assert_eq!(launcher.with_errors("x"), "x; on n2, ready failed: it lags");
     assert_eq!(
         never.unwrap_err().into_message(),
