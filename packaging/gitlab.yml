@@ -33,8 +33,6 @@
     # Without quotes, these are several words, and patterns.
     - mvm-ci test $MVM_TESTS $MVM_ARGUMENTS --junit .mvm-ci/junit.xml
   after_script:
-    # The inputs of failures may have credentials, so they are not cached.
-    - rm -rf "$MVM_CI_CACHE/inputs"
     # Keeps the run folders of failures only.
     - |
       for run in "$MVM_CI_RUNS"/*; do
@@ -44,6 +42,6 @@
     when: always
     paths: [.mvm-ci/runs]
     # Cores have the secrets of their processes.
-    exclude: [".mvm-ci/runs/**/cores/**/*", ".mvm-ci/runs/**/.mvm-cores-*/**/*"]
+    exclude: [".mvm-ci/runs/**/.mvm-cores-*/**/*"]
     reports:
       junit: .mvm-ci/junit.xml

@@ -13,7 +13,6 @@ import os
 import re
 import secrets
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -295,8 +294,6 @@ def test() -> int:
         text += f"\nThe machines ran with {plain(accelerator)}.\n"
     add_line("GITHUB_STEP_SUMMARY", text)
     if prefix := os.environ.get("CACHE_PREFIX"):
-        # They may have credentials, and pull requests can read GitHub's cache.
-        shutil.rmtree(cache_folder() / "inputs", ignore_errors=True)
         add_line("GITHUB_OUTPUT", f"cache-key={prefix}{content_digest(cache_folder())}")
     return exit_code
 
@@ -464,7 +461,7 @@ def make_archive(folders: list[Path], results: Path) -> Path:
     archive = results / f"{results.name}.tar.gz"
     names = [folder.name for folder in folders]
     # Cores have the secrets of their processes.
-    options = ["--ignore-failed-read", "--exclude=*/cores", "--exclude=.mvm-cores-*"]
+    options = ["--ignore-failed-read", "--exclude=.mvm-cores-*"]
     succeeds("tar", "--create", "--gzip", *options, "--file", archive, "-C", folders[0].parent, *names)
     return archive
 

@@ -477,10 +477,9 @@ fn the_merge_gets_the_shards_that_passed_and_those_that_failed() {
 }
 
 #[test]
-fn inputs_and_cores_leave_the_runner_only_in_a_pack_that_was_asked_for() {
+fn a_failure_is_packed_only_if_that_was_asked_for() {
     let runner = Runner::new();
     fs::create_dir_all(runner.path("mvm-ci/bin")).unwrap();
-    fs::create_dir_all(runner.path("cache/inputs")).unwrap();
     symlink(stand_ins().join("mvm-ci"), runner.path("mvm-ci/bin/mvm-ci")).unwrap();
     for pack in ["", "true"] {
         let inputs = [
@@ -491,8 +490,6 @@ fn inputs_and_cores_leave_the_runner_only_in_a_pack_that_was_asked_for() {
         runner.step("test", &inputs);
         let files = shell(&format!("tar -tf '{}'", output(&runner, "failures")));
         assert_eq!(files.contains("fails-1/run.mvmpack"), pack == "true");
-        assert!(!files.contains("cores"), "{files}");
-        assert!(!runner.path("cache/inputs").exists());
     }
 }
 

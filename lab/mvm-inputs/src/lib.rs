@@ -7,6 +7,7 @@
 pub mod credentials;
 mod index;
 pub mod pack;
+mod private;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ mod tree;
 
 pub use self::{
     index::{INDEX, Index, is_untrusted},
+    private::{CORES, cores_of, private_cache},
     store::{Blob, INPUTS, OPENED, RUN_BYTES_MAX, Store},
     tree::{Entry, FileTree},
 };

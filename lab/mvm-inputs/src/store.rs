@@ -11,6 +11,8 @@ use std::{
 use mvm_machine_core::cache::{Cache, ContentKey, Shelf};
 use serde::{Deserialize, Serialize};
 
+use crate::private::private_cache;
+
 /// The shelf of kept inputs. They cannot be made again, so other entries do not displace them.
 pub const INPUTS: Shelf = Shelf {
     name: "inputs",
@@ -80,7 +82,8 @@ impl Store {
 
     /// Returns the file of `blob`, which must not be changed, and marks it as used.
     pub fn path(&self, blob: &Blob) -> io::Result<PathBuf> {
-        let find = |shelf| Some(self.cache.find(shelf, &blob.0)?.join(CONTENT));
+        let cache = private_cache(&self.cache)?;
+        let find = |shelf| Some(cache.find(shelf, &blob.0)?.join(CONTENT));
         let path = find(INPUTS).or_else(|| find(self.shelf));
         path.filter(|path| path.is_file())
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "it is not in the cache"))
@@ -97,7 +100,9 @@ impl Store {
         }
         let path = path.canonicalize()?;
         self.publish(|content| {
-            if path.starts_with(self.cache.root()) && fs::hard_link(&path, content).is_ok() {
+            let private = private_cache(&self.cache)?;
+            let is_cached = path.starts_with(self.cache.root()) || path.starts_with(private.root());
+            if is_cached && fs::hard_link(&path, content).is_ok() {
                 return Ok(blob);
             }
             // It may have changed since it was hashed.
@@ -112,13 +117,15 @@ impl Store {
 
     /// Removes the least recently used files beyond the store's limit.
     pub fn enforce_limit(&self) {
-        self.cache.shrink(&[self.shelf], self.bytes_max);
+        if let Ok(cache) = private_cache(&self.cache) {
+            cache.shrink(&[self.shelf], self.bytes_max);
+        }
     }
 
     /// Unlike [`Cache::entry`], this neither locks nor scans the shelf: a run has thousands of
     /// files.
     fn publish(&self, write: impl FnOnce(&Path) -> io::Result<Blob>) -> io::Result<Blob> {
-        let shelf = self.cache.root().join(self.shelf.name);
+        let shelf = private_cache(&self.cache)?.root().join(self.shelf.name);
         let mut private = DirBuilder::new();
         private.recursive(true).mode(0o700).create(&shelf)?;
         // It has the name of an entry, so the limit also removes what a killed process left.

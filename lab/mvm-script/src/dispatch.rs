@@ -63,8 +63,7 @@ impl ScriptSession<'_> {
         let lasting = lasting
             .transpose()
             .map_err(|error| Evidence::trouble(&error))?;
-        let own = self.run.folder.path().join(postmortem::CORES);
-        let parent = lasting.as_ref().map_or(&*own, |it| it.path());
+        let parent = lasting.as_ref().map(tempfile::TempDir::path);
         let core = postmortem::take_core(self.run, inner, process, parent).await?;
         let _ = lasting.map(tempfile::TempDir::keep);
         Ok(json!([core.path, core.to_string()]))

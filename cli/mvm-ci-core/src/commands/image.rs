@@ -6,7 +6,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use mvm_inputs::{INPUTS, OPENED};
+use mvm_inputs::{CORES, INPUTS, OPENED, private_cache};
 use mvm_lab_core::{
     container::images::{self, Freshness, Image, Source},
     environment::{ReadyImage, build_images},
@@ -90,7 +90,7 @@ fn list(cache: &Cache, arguments: &ImageListArgs) -> CommandResult<ExitCode> {
         }
     }
     if !arguments.json {
-        let kept: u64 = cache
+        let kept: u64 = private_cache(cache)?
             .entries(&[INPUTS, OPENED])
             .iter()
             .map(|it| it.bytes)
@@ -123,7 +123,7 @@ fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> CommandResult<ExitCode> {
         .map_or_else(storage::bytes_max, |gib| u64::from(gib) << 30);
     let mut freed = storage::shrink(cache, bytes_max);
     if arguments.keep == Some(0) {
-        let inputs = cache.shrink(&[INPUTS, OPENED], 0);
+        let inputs = private_cache(cache)?.shrink(&[INPUTS, OPENED, CORES], 0);
         freed.entries += inputs.entries;
         freed.bytes += inputs.bytes;
     }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use mvm_agent::fault::{CORES_PREFIX, is_plain};
+use mvm_machine_core::process::{Keeper, PathGuard};
 
 use crate::run_folder::RunFolder;
 
@@ -42,6 +43,12 @@ pub(super) fn take(folder: &RunFolder, name: &str, target: &Path) -> io::Result<
     cores.sort();
     cores.truncate(PER_DIRECTORY_MAX);
     Ok(cores)
+}
+
+/// Has the watcher remove the cores that were not taken, if this process is killed.
+pub(crate) fn guard_unused(folder: &RunFolder) -> Option<PathGuard> {
+    let prefix = std::path::absolute(folder.shared().join(CORES_PREFIX)).ok()?;
+    Keeper::get().ok()?.guard_path(&prefix).ok()
 }
 
 /// Removes the cores that were not taken.

@@ -12,18 +12,17 @@ use std::{fs, io, path::Path, time::Duration};
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
 use mvm_agent::fault::{CORE_BYTES_MAX, Order};
+use mvm_inputs::cores_of;
 use mvm_machine_core::stepping::Conductor;
 use mvm_verdict::{Code, Conclusion, Verdict};
 
-pub(crate) use self::cores::remove_unused;
+pub(crate) use self::cores::{guard_unused, remove_unused};
 pub use self::gdb::Core;
 use crate::{
     machine::{Machine, MachineError},
     scenario::Run,
 };
 
-/// The directory of cores in a run directory.
-pub const CORES: &str = "cores";
 /// The time that the guests get, on the host's clock.
 const GUEST_TIME: Duration = Duration::from_secs(60);
 /// A guest that does not list its threads within this time hangs as a whole.
@@ -73,17 +72,17 @@ pub(crate) async fn gather(run: &Run, conclusion: &Conclusion) {
     {
         run.note("the machines were too slow, so some files for debugging are missing");
     }
+    let parent = match cores_of(run.folder.path()) {
+        Ok(parent) => parent,
+        Err(error) => return run.note(format!("could not keep cores: {error}")),
+    };
     let crashed = crash
         .iter()
         .map(|(machine, number)| (&**machine, number.to_string(), "crash"));
     let hung = machines.iter().map(|it| (it.name(), hang_name(it), "hang"));
     let mut all = Vec::new();
     for (machine, name, kind) in crashed.chain(hung) {
-        let target = run
-            .folder
-            .path()
-            .join(CORES)
-            .join(format!("{machine}.{kind}"));
+        let target = parent.join(format!("{machine}.{kind}"));
         for core in read_cores(run, machine, &name, &target)
             .await
             .unwrap_or_default()
@@ -99,7 +98,7 @@ pub(crate) async fn gather(run: &Run, conclusion: &Conclusion) {
                     .for_each(|line| run.note(line));
             }
             all.push(core);
-            run.attach(CORES, serde_json::json!(all));
+            run.attach("cores", serde_json::json!(all));
         }
     }
 }
@@ -135,7 +134,8 @@ async fn visit(run: &Run, machine: &Machine, crash: Option<u32>, is_hang: bool) 
     }
 }
 
-/// Saves a core of a running process in a new directory in `parent`.
+/// Saves a core of a running process in a new directory in `parent`, or among the
+/// cores of the run.
 ///
 /// # Errors
 ///
@@ -145,8 +145,10 @@ pub async fn take_core(
     run: &Run,
     machine: &Machine,
     process: &str,
-    parent: &Path,
+    parent: Option<&Path>,
 ) -> Result<Core, MachineError> {
+    let parent = parent.map_or_else(|| cores_of(run.folder.path()), |it| Ok(it.to_owned()));
+    let parent = parent.map_err(|error| machine.impossible(TAKE_CORE, error.to_string()))?;
     let pid = machine.find_process(TAKE_CORE, process).await?;
     let name = format!("{}.{}", machine.name(), run.lab.next_number());
     machine

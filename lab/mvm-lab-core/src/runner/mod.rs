@@ -193,6 +193,7 @@ struct ActiveRun {
     /// Repeats the run with its random choices.
     command: Vec<String>,
     folder: RunFolder,
+    _cores: Option<mvm_machine_core::process::PathGuard>,
     recorder: Recorder,
     tracker: Option<ReplayTracker>,
     inputs: Arc<RunInputs>,
@@ -257,6 +258,7 @@ impl ActiveRun {
             options,
             seed,
             command,
+            _cores: postmortem::guard_unused(&folder),
             folder,
             recorder,
         })

@@ -187,3 +187,21 @@ Service.ExecStart = "-/bin/sh -c 'mkdir /run/lock/db || kill -SEGV 0; sleep 1h; 
     );
     test.expect("test . --faults kill", 1, "process sh on one crashed at ");
 }
+
+#[test]
+fn in_ci_cores_and_inputs_stay_out_of_what_is_published() {
+    let test = with_service("kill -ABRT $$", "");
+    let state = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_mvm-ci"));
+    command
+        .args(["test", ".", "--time", "1h"])
+        .current_dir(&test.0);
+    command.env("CI", "true").env_remove("MVM_CI_PRIVATE");
+    let output = command.env("XDG_STATE_HOME", state.path()).output();
+    assert_eq!(output.unwrap().status.code(), Some(1));
+    let run = test.0.path().join("mvm-ci-runs/failed");
+    assert!(run.join("one.stacks.txt").exists() && !run.join("cores").exists());
+    for shelf in ["mvm-ci/cores", "mvm-ci/inputs"] {
+        assert_ne!(state.path().join(shelf).read_dir().unwrap().count(), 0);
+    }
+}
