@@ -99,6 +99,8 @@ kinds! {
     Corrupt = "corrupt",
     /// Lose flushed writes of one machine (not in the default)
     DiskLie = "disk-lie",
+    /// Pause threads of instrumented programs (in the default only for test commands)
+    ThreadPause = "thread-pause",
     /// Remove a member for a while, and add it as a new one (only if named)
     RemoveMember = "remove-member",
     /// Remove a member, and add it as a new one at once (only if named)
@@ -112,10 +114,10 @@ kinds! {
 }
 
 impl NemesisKind {
-    /// The kinds that `all` selects: those before the operator faults.
+    /// The kinds that `all` selects in every workload.
     pub const ALL: &'static [NemesisKind] = {
         let mut count = 0;
-        while !NemesisKind::BUILT_IN[count].is_operator_fault() {
+        while !matches!(NemesisKind::BUILT_IN[count], NemesisKind::ThreadPause) {
             count += 1;
         }
         NemesisKind::BUILT_IN.split_at(count).0
@@ -335,7 +337,9 @@ impl FaultChoice {
     fn subtract_from(&self, mut base: FaultChoice) -> Result<FaultChoice, ChoiceError> {
         for kind in &self.subtracted {
             // An operation may be a misspelt kind, so it is kept for the check of declarations.
-            if base.kinds.contains(kind) || matches!(kind, NemesisKind::Operation(_)) {
+            // Test commands add thread pauses later.
+            let is_kept = matches!(kind, NemesisKind::Operation(_) | NemesisKind::ThreadPause);
+            if base.kinds.contains(kind) || is_kept {
                 base.subtracted.push(*kind);
             }
             base.kinds.retain(|other| other != kind);

@@ -85,6 +85,13 @@ pub enum Action {
         /// The remaining share, from 0 to 1.
         limit: f64,
     },
+    /// Pauses threads of their instrumented programs.
+    ThreadPause {
+        /// The longest pause.
+        ms: u64,
+        /// Chooses the edges.
+        seed: u32,
+    },
     /// Delays the requests of their disks.
     SlowDisk {
         /// The added latency; the jitter is half of it.
@@ -145,7 +152,7 @@ impl FaultLayer {
         use NemesisKind::*;
         match kind {
             Partition | Bridge | Ring | OneWay | ClientCut => FaultLayer::Cut,
-            Delay | Loss | SlowLink | Clock | Cpu | SlowDisk => FaultLayer::Degradation,
+            Delay | Loss | SlowLink | Clock | Cpu | SlowDisk | ThreadPause => FaultLayer::Degradation,
             Kill | Stop | Crash | Power | Pause | Hang | DiskStall | DiskErrors | DiskFull
             | Corrupt | DiskLie | Upgrade | Downgrade => FaultLayer::Outage,
             // Their steps take their own time, so the operator keeps other faults away if it must.
@@ -210,6 +217,7 @@ impl Action {
                 NemesisKind::Clock
             }
             Action::Cpu { .. } => NemesisKind::Cpu,
+            Action::ThreadPause { .. } => NemesisKind::ThreadPause,
             Action::SlowDisk { .. } => NemesisKind::SlowDisk,
             Action::DiskStall => NemesisKind::DiskStall,
             Action::DiskErrors { .. } => NemesisKind::DiskErrors,
@@ -233,6 +241,7 @@ impl Action {
     pub(crate) const fn needs_guest(&self) -> bool {
         matches!(self.layer(), FaultLayer::Outage)
             || matches!(self.kind(), NemesisKind::Clock | NemesisKind::Cpu)
+            || matches!(self, Action::ThreadPause { .. })
             || self.has_steps()
     }
 
@@ -300,7 +309,8 @@ impl Action {
             Action::OneWay { inbound: false } => one_way(&names, others),
             // Clients are not on the network of the lab.
             Action::ClientCut { .. } => Vec::new(),
-            Action::RemoveMember
+            Action::ThreadPause { .. }
+            | Action::RemoveMember
             | Action::ReplaceMember
             | Action::AddMember
             | Action::Upgrade
@@ -456,6 +466,7 @@ impl fmt::Display for Action {
             Action::Loss { probability: share }
             | Action::DiskErrors { probability: share }
             | Action::Cpu { limit: share } => write!(out, " ({:.0} %)", percent(share)),
+            Action::ThreadPause { ms, .. } => write!(out, " (up to {ms} ms)"),
             Action::SlowLink { kbit_per_s } => write!(out, " ({kbit_per_s} kbit/s)"),
             Action::Power { stall_ms: ms @ 1.. } => write!(out, " (after a disk stall of {ms} ms)"),
             Action::Jump { seconds } => write!(out, " (jump by {seconds:+} s)"),

@@ -182,6 +182,10 @@ impl Planner {
             NemesisKind::Cpu => Action::Cpu {
                 limit: percent(self.between(5, 30)),
             },
+            NemesisKind::ThreadPause => Action::ThreadPause {
+                ms: self.between(20, 250),
+                seed: self.random.u32(..),
+            },
             NemesisKind::SlowDisk => Action::SlowDisk {
                 ms: self.between(10, 150),
             },
