@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, fmt, path::Path};
 use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use mvm_lab_core::{
-    checkpoint::WallClock,
     network,
     scenario::{Outcome, Run},
 };
@@ -150,7 +149,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns to a checkpoint of this run, with the wall clocks set to the present.
+    /// Returns to a checkpoint of this run. Wall clocks are set to the present, unless the
+    /// topology has `wall_clock = "continues"`.
     pub async fn restore(&self, name: &str) -> Result {
         // The lab would fall back on an earlier run, and the result would depend on the cache.
         if !self.state.lock().checkpoints.contains(name) {
@@ -160,7 +160,7 @@ impl Cluster {
             )));
         }
         self.state.lock().guards.note_machines(&self.run);
-        let result = self.run.lab.restore(name, WallClock::Now).await;
+        let result = self.run.lab.restore(name, self.run.lab.wall_clock()).await;
         result.map_err(Error::from_lab)
     }
 

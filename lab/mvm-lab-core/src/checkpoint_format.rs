@@ -56,6 +56,8 @@ pub(crate) struct CheckpointManifest {
     /// The run's clock, in milliseconds.
     pub(crate) clock_ms: f64,
     pub(crate) taken_unix_ms: u64,
+    /// The lab's wall time when the machines stopped. Earlier versions did not save it.
+    pub(crate) wall_time_us: Option<i64>,
     #[serde(default)]
     pub(crate) attachment: Value,
     /// The results so far, which processes report only once.

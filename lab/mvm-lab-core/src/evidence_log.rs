@@ -11,6 +11,8 @@ pub(crate) struct EvidenceLog {
     pub(crate) scope: Scope,
     /// Further keys for `verdict.json`, such as the checker's findings.
     pub(crate) attachments: Map<String, Value>,
+    /// A note that only a failed or unknown run gets.
+    pub(crate) failure_note: Option<Evidence>,
     reported: Vec<Evidence>,
     /// The decisive evidence of the workload, which its caller got as an error.
     raised: Option<Evidence>,
@@ -45,7 +47,13 @@ impl EvidenceLog {
     }
 
     pub(crate) fn conclusion(&self, observed: Vec<Evidence>) -> Conclusion {
-        decide(&self.all(observed), &self.policy, self.scope)
+        let mut all = self.all(observed);
+        let conclusion = decide(&all, &self.policy, self.scope);
+        if !matches!(conclusion.verdict(), Verdict::Failed | Verdict::Unknown) {
+            return conclusion;
+        }
+        all.extend(self.failure_note.clone());
+        decide(&all, &self.policy, self.scope)
     }
 
     /// Returns the verdict for one error, given the doubts so far.
@@ -121,6 +129,17 @@ mod tests {
         let caught = log.conclusion(Vec::new()).verdict();
         log.end_with(error, 9);
         [caught, log.conclusion(Vec::new()).verdict()]
+    }
+
+    #[test]
+    fn a_pass_does_not_get_the_note_for_failures() {
+        let mut log = EvidenceLog {
+            failure_note: Some(Evidence::new(Code::Note, "clocks jumped")),
+            ..EvidenceLog::default()
+        };
+        assert!(log.conclusion(Vec::new()).is_empty());
+        log.report(Evidence::new(Code::Anomaly, "seen"), 5);
+        assert_eq!(log.conclusion(Vec::new()).remarks(), ["clocks jumped"]);
     }
 
     #[test]

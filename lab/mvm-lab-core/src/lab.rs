@@ -39,6 +39,7 @@ use crate::{
     scratch,
     seed::Seed,
     storage,
+    wall_time::WallTime,
 };
 
 pub use crate::machine::StartBy;
@@ -151,6 +152,7 @@ impl Lab {
             boot_timeout: topology.boot_timeout,
             start,
             memory: topology.memory,
+            wall_time: Mutex::new(WallTime::new(topology.wall_clock)),
             scratch,
             resuming: Semaphore::new(max_concurrent_resumes()),
             choices: AtomicU64::new(0),

@@ -59,6 +59,7 @@ mod machine_key;
 mod replay;
 mod reseeding;
 mod scheduler_times;
+mod wall_time;
 
 pub use cluster_test::test_cluster;
 pub use host_memory::MemoryError;

@@ -45,7 +45,7 @@ use crate::{
     image::ImageContents,
     links::{LinkPlan, Region, Regions},
     suggestion::nearest,
-    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology, absolute, mtu},
+    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology, WallClock, absolute, mtu},
     verdict::RuleProblem,
     verdict_section::VerdictSection,
 };
@@ -273,6 +273,9 @@ struct TopologyFile {
     #[serde(default, deserialize_with = "duration_or_none")]
     #[schemars(with = "Option<String>")]
     boot_timeout: Option<Duration>,
+    /// The wall clocks after a checkpoint is restored. Default: "continues" for test commands
+    /// without a script, otherwise "now".
+    wall_clock: Option<WallClock>,
     /// The test that `mvm-ci test` runs.
     #[serde(default)]
     script: ScriptTable,
@@ -471,6 +474,7 @@ impl From<TopologyFile> for Topology {
             MemoryWord::Own => MemoryPlan::Own,
         };
         topology.boot_timeout = file.boot_timeout.unwrap_or(topology.boot_timeout);
+        topology.wall_clock = file.wall_clock;
         topology.faults = (&file.faults).into();
         topology.properties = file.properties;
         topology.script = file.script.into();

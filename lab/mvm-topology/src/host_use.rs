@@ -115,6 +115,7 @@ impl Visitor<'_> {
             memory: _,
             segments: _,
             boot_timeout: _,
+            wall_clock: _,
             script: _,
             faults: _,
             properties: _,

@@ -72,7 +72,7 @@ pub use self::{
     provision::{BadWord, FileOwner, FileOwnerError, GuestContent, GuestFile, Provision},
     route::{Route, RouteError, is_ipv6_route},
     service::{FirstStart, JOURNAL, ServiceSpec, ServiceStart},
-    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology},
+    topology::{MemoryPlan, ScriptPlan, SegmentConfig, Topology, WallClock},
     validate::container::dependencies,
     verdict_section::VerdictSection,
     workload::{

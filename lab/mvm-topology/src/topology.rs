@@ -9,6 +9,7 @@ use std::{
 use mvm_machine_core::machine::Mtu;
 use mvm_property::Rules;
 use mvm_verdict::Syntax;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::{
@@ -38,6 +39,8 @@ pub struct Topology {
     /// The time limit from a machine's launch until its agent responds. A value above the default
     /// also extends the time limits of preparations.
     pub boot_timeout: Duration,
+    /// The wall clocks after a restore. By default, that depends on the kind of test.
+    pub wall_clock: Option<WallClock>,
     /// The settings of the test script, if one is run.
     pub script: ScriptPlan,
     /// The workload, if there is one.
@@ -85,6 +88,16 @@ pub enum MemoryPlan {
     Own,
 }
 
+/// The value of a guest's wall clock after a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum WallClock {
+    /// The host's time.
+    Now,
+    /// The time at which the checkpoint was taken.
+    Continues,
+}
+
 /// The settings of a network segment, on which linked machines exchange Ethernet frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentConfig {
@@ -112,6 +125,7 @@ impl Topology {
             memory: MemoryPlan::Shared,
             segments: BTreeMap::new(),
             boot_timeout: Duration::from_secs(180),
+            wall_clock: None,
             script: ScriptPlan::default(),
             workload: None,
             faults: FaultSection::default(),

@@ -162,6 +162,7 @@ impl From<Topology> for internal::Topology {
             properties: internal::Rules::default(),
             verdict: internal::VerdictSection::default(),
             syntax: mvm_verdict::Syntax::Toml,
+            wall_clock: None,
             builds: Vec::new(),
             warnings: Vec::new(),
         };

@@ -169,6 +169,7 @@ pub(super) struct WorkloadExtras {
     properties: internal::Rules,
     verdict: internal::VerdictSection,
     syntax: mvm_verdict::Syntax,
+    wall_clock: Option<internal::WallClock>,
     builds: Vec<internal::HostBuild>,
     /// Set if the file asks for [`CLIENTS_DEFAULT`] explicitly.
     clients: Option<u16>,
@@ -186,6 +187,7 @@ impl WorkloadExtras {
             properties: topology.properties.clone(),
             verdict: topology.verdict.clone(),
             syntax: topology.syntax,
+            wall_clock: topology.wall_clock,
             builds: topology.builds.clone(),
             ..WorkloadExtras::default()
         };
@@ -237,6 +239,7 @@ impl WorkloadExtras {
         topology.properties = self.properties;
         topology.verdict = self.verdict;
         topology.syntax = self.syntax;
+        topology.wall_clock = self.wall_clock;
         topology.builds = self.builds;
         let Some(original) = self.faults else {
             return;

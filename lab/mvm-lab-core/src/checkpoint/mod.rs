@@ -48,19 +48,12 @@ use crate::{
     environment::Environment,
     lab::{Lab, LabError},
     machine::MachineError,
+    wall_time::WallTime,
 };
 
 pub use crate::checkpoint_format::{Checkpoint, attachment};
 pub use crate::storage::CHECKPOINTS;
-
-/// The value of a guest's wall clock after a restore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WallClock {
-    /// The host's time.
-    Now,
-    /// The time at which the checkpoint was taken.
-    Continues,
-}
+pub use mvm_topology::WallClock;
 
 /// The name and metadata under which a checkpoint is stored in the cache.
 pub(crate) struct CheckpointLabel {
@@ -305,6 +298,27 @@ pub(crate) fn topology_key(topology: &Topology) -> ContentKey {
 }
 
 impl Lab {
+    /// Returns the topology's choice for wall clocks after a restore, or else the default.
+    pub fn wall_clock(&self) -> WallClock {
+        self.common.wall_time.lock().choice()
+    }
+
+    /// Declares that no client or script on the host takes part, so wall clocks can continue.
+    pub fn set_self_contained(&self) {
+        self.common.wall_time.lock().is_self_contained = true;
+    }
+
+    /// Calls `change` with the host's time, and passes the new offset on to all that depend on it.
+    fn change_wall_time<T>(&self, change: impl FnOnce(&mut WallTime, i64) -> T) -> T {
+        let mut time = self.common.wall_time.lock();
+        let result = change(&mut time, mvm_clock::unix_time().as_micros() as i64);
+        if let Some(volumes) = self.common.volumes.get() {
+            volumes.set_clock_ahead(time.ahead_us());
+        }
+        self.common.recorder.evidence.lock().failure_note = time.note();
+        result
+    }
+
     /// Takes a checkpoint of all machines under `name`, then resumes them.
     ///
     /// The machines are paused while their memory is copied: for a fraction of a second, or longer
@@ -352,8 +366,7 @@ impl Lab {
         Ok(checkpoint.key.clone())
     }
 
-    /// Restores a checkpoint into machines that have never run, and sets their wall clocks. After
-    /// an error they are as before.
+    /// Restores a checkpoint into machines that have never run. After an error they are as before.
     pub(crate) async fn restore_unused(
         &self,
         checkpoint: &Arc<Checkpoint>,
@@ -362,8 +375,9 @@ impl Lab {
             .machines_and_routers()
             .map(|machine| machine.next_spec())
             .collect();
-        let restored = restore::restore_all(self, checkpoint, WallClock::Now).await;
+        let restored = restore::restore_all(self, checkpoint, self.wall_clock()).await;
         if restored.is_err() {
+            self.change_wall_time(|time, _| time.reset());
             for (machine, spec) in self.machines_and_routers().zip(&unused) {
                 machine.reset_to_unused(spec);
                 machine.select_version(0);

@@ -70,6 +70,9 @@ async fn replace_all(
         .values()
         .map(|machine| load(lab, machine, checkpoint));
     let loaded = try_join_all(loads).await?;
+    let taken_us = checkpoint.content.taken_unix_ms.cast_signed() * 1000;
+    let saved_us = checkpoint.content.wall_time_us.unwrap_or(taken_us);
+    lab.change_wall_time(|time, host_us| time.restore(wall, saved_us, host_us));
     let going = loaded
         .into_iter()
         .flatten()
@@ -89,6 +92,7 @@ async fn replace_all(
                 let seed = machine.next_sdk_seed(StartMethod::Restored);
                 let reseeded = agent.reseed_with(Some(seed)).await;
                 reseeded.map_err(|source| machine.agent_error(source))?;
+                // Setting a clock that continues could move it back a little.
                 if wall == WallClock::Now {
                     machine.set_clock(agent).await?;
                 }

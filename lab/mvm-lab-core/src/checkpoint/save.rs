@@ -34,6 +34,7 @@ use crate::{
     machine::{Machine, QemuGuard},
     network::LinkSetting,
     storage,
+    wall_time::WallTime,
 };
 
 /// Machines read pending frames within milliseconds. One that hangs loses them, as a real machine
@@ -76,6 +77,7 @@ struct ClusterState {
     properties: Properties,
     clock_ms: f64,
     taken_unix_ms: u64,
+    wall_time_us: i64,
 }
 
 pub(super) async fn save_all(
@@ -112,6 +114,7 @@ pub(super) async fn save_all(
         clock_ms: kept.clock_ms,
         properties: kept.properties,
         taken_unix_ms: kept.taken_unix_ms,
+        wall_time_us: Some(kept.wall_time_us),
         attachment: label.attachment.clone(),
     };
     let pointer = label.pointer.clone();
@@ -233,6 +236,7 @@ async fn save_cluster(
     let _suspended_faults: Vec<_> = machines.map(Machine::suspend_disk_faults).collect();
     let stopped = Instant::now();
     let clock_ms = precise_ms(lab.common.recorder.elapsed());
+    let wall_time_us = lab.change_wall_time(WallTime::stop);
     try_join_all(parted(subjects).map(|(machine, parted)| async {
         parted
             .stop()
@@ -257,6 +261,7 @@ async fn save_cluster(
         link_faults,
         properties: lab.common.recorder.properties().snapshot(),
         clock_ms,
+        wall_time_us,
         taken_unix_ms: SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .map_or(0, milliseconds),
@@ -405,6 +410,7 @@ async fn resume_all(
     lab: &Lab,
     subjects: &mut [CheckpointTarget<'_>],
 ) -> Result<(), CheckpointError> {
+    lab.change_wall_time(WallTime::resume);
     let resumed = join_all(subjects.iter_mut().map(resume)).await;
     lab.common.network.switch().release()?;
     let talking = join_all(subjects.iter_mut().map(reconnect)).await;

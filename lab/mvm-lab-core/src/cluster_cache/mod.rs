@@ -22,8 +22,8 @@ pub use self::store::{ClusterStore, uncacheable_reason};
 pub use crate::formation::{ClusterFormation, FormationRequest};
 
 impl Run {
-    /// Restores the cluster that an earlier run has formed, with wall clocks set to now. `inputs`
-    /// is the workload's part of the key.
+    /// Restores the cluster that an earlier run has formed. `inputs` is the workload's part of the
+    /// key.
     ///
     /// Returns false if there is no usable checkpoint. The workload then forms the cluster and
     /// calls [`Run::keep_formed`]; other runs with the same inputs wait for that. It is also false

@@ -67,6 +67,7 @@ use crate::{
     network::Network,
     run_folder::RunFolder,
     scheduler_times::{self, SchedulerTimes},
+    wall_time::WallTime,
 };
 
 pub use self::{
@@ -103,6 +104,7 @@ pub(crate) struct Common {
     pub(crate) boot_timeout: Duration,
     pub(crate) start: StartBy,
     pub(crate) memory: MemoryPlan,
+    pub(crate) wall_time: Mutex<WallTime>,
     /// The number of random choices made about disks so far.
     pub(crate) choices: AtomicU64,
     /// The folder for the machines' memory files and private disks.

@@ -10,7 +10,7 @@ use mvm_topology::{MemoryPlan, Topology};
 
 use super::RunFactory;
 use crate::{
-    checkpoint::{self, CHECKPOINTS, CheckpointError, WallClock},
+    checkpoint::{self, CHECKPOINTS, CheckpointError},
     event::Event,
     scenario::{Failure, Outcome, Preparation, Run},
 };
@@ -96,7 +96,7 @@ async fn try_restore(
     name: &str,
 ) -> Outcome<Option<Run>> {
     let run = factory.build(topology).await?;
-    match run.lab.restore(name, WallClock::Now).await {
+    match run.lab.restore(name, run.lab.wall_clock()).await {
         Ok(()) => Ok(Some(run)),
         Err(CheckpointError::Unknown { .. }) => Ok(None),
         Err(error) => {

@@ -236,6 +236,14 @@ async fn a_partition_and_the_wall_clock_are_kept(run: &Run) -> Outcome {
     node2
         .wait_until_succeeds("ping -c 1 -W 1 node1", ALLOWED)
         .await?;
+    // The clock of node1 has continued, and that of node2 is set.
+    let behind = lab.machine("node1").clock().offset().await?;
+    node2.clock().clear().await?;
+    let skew = node2.clock().offset().await? - behind;
+    ensure!(
+        skew.abs() < -behind / 2.0,
+        "{skew} s from a peer at {behind} s"
+    );
 
     lab.restore("partitioned", WallClock::Now).await?;
     let year = node2.succeed("date +%Y").await?;

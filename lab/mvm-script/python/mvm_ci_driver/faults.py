@@ -92,11 +92,11 @@ class Clock:
         return self._machine._inject("clock_strobe", seconds=signed(by), every=seconds(every))
 
     def clear(self) -> None:
-        """Ends all faults of the clock, and sets it to the host's time."""
+        """Ends all faults of the clock, and sets it to the lab's time."""
         self._machine._ask("clear_clock")
 
     def offset(self) -> float:
-        """Measures how many seconds the clock is ahead of the host's."""
+        """Measures how many seconds the clock is ahead of the lab's time."""
         return float(self._machine._ask("clock_offset"))
 
 

@@ -75,6 +75,7 @@ struct VolumeState {
     server: VolumeServer,
     /// Wakes the current session of each machine.
     sessions: Vec<Arc<Notify>>,
+    clock_ahead_us: i64,
 }
 
 impl VolumeState {
@@ -102,6 +103,7 @@ impl SharedVolumes {
         let state = Mutex::new(VolumeState {
             server: VolumeServer::new(tree, machines),
             sessions: (0..machines).map(|_| Arc::default()).collect(),
+            clock_ahead_us: 0,
         });
         Ok(Self { blocks_file, state })
     }
@@ -109,6 +111,11 @@ impl SharedVolumes {
     /// Replaces all state with that of new volumes in the same folder.
     pub fn replace(&self, other: Self) {
         *self.state.lock() = other.state.into_inner();
+    }
+
+    /// Sets how far the machines' time, which files get, is ahead of the host's.
+    pub fn set_clock_ahead(&self, ahead_us: i64) {
+        self.state.lock().clock_ahead_us = ahead_us;
     }
 
     /// Adds an empty named volume, which belongs to root.
@@ -276,7 +283,9 @@ impl VolumeSession {
             return Err(MalformedRequest);
         }
         let known = guest.observations.len();
-        state.server.tree.tick(mvm_clock::unix_time());
+        let host_ns = mvm_clock::unix_time().as_nanos() as u64;
+        let now_ns = host_ns.saturating_add_signed(state.clock_ahead_us * 1000);
+        state.server.tree.tick(Duration::from_nanos(now_ns));
         state
             .server
             .handle(self.machine, FuseRequest::read(message)?);

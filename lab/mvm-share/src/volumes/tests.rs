@@ -168,6 +168,23 @@ fn the_size_is_limited_and_a_removed_file_frees_its_blocks_when_it_is_closed() {
 }
 
 #[test]
+fn files_get_the_time_of_the_machines() {
+    let (_folder, volumes, [mut a, _]) = two_kernels();
+    let expected = mvm_clock::unix_time() + Duration::from_secs(1000);
+    volumes.set_clock_ahead(1_000_000_000);
+    a.write(0, b"x").unwrap();
+    let tree = &volumes.state.lock().server.tree;
+    assert!(
+        tree.get(a.node)
+            .unwrap()
+            .modified
+            .abs_diff(expected)
+            .as_secs()
+            < 100
+    );
+}
+
+#[test]
 fn a_request_that_a_checkpoint_interrupts_is_executed_once() {
     let (_folder, volumes, [mut a, mut b]) = two_kernels();
     let (checkpoint, append) = (tempfile::tempdir().unwrap(), [0, OFlags::APPEND.bits()]);

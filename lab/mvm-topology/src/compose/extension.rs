@@ -14,6 +14,7 @@ use crate::{
         upgrade::UpgradeTable,
         workload::{FaultTable, WorkloadTable},
     },
+    topology::WallClock,
     verdict_section::VerdictSection,
 };
 
@@ -30,6 +31,7 @@ pub(super) struct ProjectExtension {
     pub(super) data_disk_mib: Option<u32>,
     #[serde(deserialize_with = "duration_or_none")]
     pub(super) boot_timeout: Option<Duration>,
+    pub(super) wall_clock: Option<WallClock>,
     pub(super) script: ScriptTable,
     pub(super) workload: Option<WorkloadTable>,
     pub(super) faults: FaultTable,

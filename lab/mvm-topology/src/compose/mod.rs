@@ -112,6 +112,7 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     }
     share_mounts(&mut topology.machines);
     topology.boot_timeout = settings.boot_timeout.unwrap_or(topology.boot_timeout);
+    topology.wall_clock = settings.wall_clock;
     topology.faults = (&settings.faults).into();
     topology.properties = settings.properties;
     topology.syntax = Syntax::Compose;

@@ -96,6 +96,9 @@ pub async fn run(run: &Run, spec: &Spec) -> Outcome<Json> {
     if !matches!(spec.request.source, Source::Seed) {
         run.set_scope(Scope::Part);
     }
+    if spec.section.client().is_none() && !spec.request.has_script && !spec.request.is_prepared {
+        run.lab.set_self_contained();
+    }
     run.observer().begin_setup(&spec.section).await;
     let counts = match &spec.section.driver {
         Driver::Clients(_) => drivers::clients::run(run, spec).await,

@@ -69,7 +69,7 @@ impl Clock<'_> {
         self.0.inject(fault).await.map(drop)
     }
 
-    /// Ends all faults of the clock, and sets it to the host's time. If the machine is off, paused
+    /// Ends all faults of the clock, and sets it to the lab's time. If the machine is off, paused
     /// or hanging, that happens when it runs again.
     ///
     /// # Errors
@@ -93,7 +93,8 @@ impl Clock<'_> {
         self.0.apply_faults().await
     }
 
-    /// Measures how far the clock is ahead of the host's, in seconds; less than 0 if it is behind.
+    /// Measures how far the clock is ahead, in seconds; less than 0 if it is behind. The right time
+    /// is the host's, less the pauses of checkpoints and the lag of the topology's `wall_clock`.
     ///
     /// # Errors
     ///
@@ -101,7 +102,8 @@ impl Clock<'_> {
     pub async fn offset(self) -> Result<f64, MachineError> {
         let measured = self.0.awake_agent()?.clock_ahead_us().await;
         let ahead_us = measured.map_err(|source| self.0.agent_error(source))?;
-        Ok(ahead_us as f64 / MICROSECONDS)
+        let reference_us = self.0.common.wall_time.lock().reference_us();
+        Ok(ahead_us.saturating_sub(reference_us) as f64 / MICROSECONDS)
     }
 }
 
@@ -111,7 +113,7 @@ impl Machine {
         Clock(self)
     }
 
-    /// Sets the wall clock, which a pause leaves behind, to the host's time plus the skew of the
+    /// Sets the wall clock, which a pause leaves behind, to the lab's time plus the skew of the
     /// faults in force. It ends no fault.
     ///
     /// # Errors
@@ -163,13 +165,13 @@ impl Machine {
         moved.map_err(|source| self.fault_error(CHANGE, source))
     }
 
-    /// Sets the clock of a machine that has just come up to the host's time, plus the skew of its
+    /// Sets the clock of a machine that has just come up to the lab's time, plus the skew of its
     /// faults.
     pub(crate) async fn set_clock(&self, agent: &Agent) -> Result<(), MachineError> {
         let wanted = self.wanted().clock;
-        let set = agent
-            .set_clock_ahead(wanted.at(self.now_us()).ahead_us)
-            .await;
+        let lab_us = self.common.wall_time.lock().ahead_us();
+        let ahead_us = wanted.at(self.now_us()).ahead_us.saturating_add(lab_us);
+        let set = agent.set_clock_ahead(ahead_us).await;
         set.map_err(|source| self.agent_error(source))?;
         if wanted.drift_ppb != 0 || wanted.strobe.is_some() {
             let continued = agent.bend_clock(bend(wanted, 0)).await;
