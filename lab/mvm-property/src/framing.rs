@@ -114,7 +114,11 @@ impl LineBuffer {
             return;
         };
         let mut text = String::from_utf8_lossy(&value).into_owned();
-        if is_deep || text.len() > VALUE_BYTES_MAX || text.parse::<Value>().is_err() {
+        let is_unfit = is_deep || text.len() > VALUE_BYTES_MAX || text.parse::<Value>().is_err();
+        // A string is a true condition. That suits `NaN` and `[NaN]`, but not a script's `False`.
+        let is_true =
+            text.starts_with(['"', '[', '{']) || text.parse().is_ok_and(|it: f64| it != 0.0);
+        if is_unfit && (is_true || !self.message.ends_with(b"\"condition\":")) {
             let excerpt = shortened(text.trim_matches('"'), VALUE_BYTES_MAX / 2);
             text = Value::String(excerpt.replace(char::is_control, " ")).to_string();
         }

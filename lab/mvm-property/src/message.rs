@@ -24,6 +24,8 @@ pub enum Kind {
     AlwaysOrUnreachable,
     /// It is true at least once.
     Sometimes,
+    /// It is true at least once, if it is reached.
+    SometimesOrUnreachable,
     /// It is reached at least once.
     Reachable,
     /// It is never reached.
@@ -63,7 +65,7 @@ impl Assertion {
         match self.kind {
             Kind::Always | Kind::AlwaysOrUnreachable => self.condition == Some(false),
             Kind::Unreachable => self.condition.is_some(),
-            Kind::Sometimes | Kind::Reachable => false,
+            Kind::Sometimes | Kind::SometimesOrUnreachable | Kind::Reachable => false,
         }
     }
 }
@@ -120,9 +122,9 @@ fn read(text: &str) -> Result<Message, &'static str> {
             .ok_or("expected a JSON object");
     };
     if let Some(fields) = message.get("antithesis_assert") {
-        assertion(fields).map(Message::Assertion)
+        assertion(fields, text).map(Message::Assertion)
     } else if let Some(fields) = message.get("antithesis_setup") {
-        let is_complete = fields["status"] == "complete";
+        let is_complete = fields["status"] == "complete" || fields == "complete";
         is_complete
             .then_some(Message::SetupComplete)
             .ok_or("`status` must be \"complete\"")
@@ -137,11 +139,12 @@ fn read(text: &str) -> Result<Message, &'static str> {
     }
 }
 
-fn assertion(fields: &Value) -> Result<Assertion, &'static str> {
+fn assertion(fields: &Value, text: &str) -> Result<Assertion, &'static str> {
     let must_hit = fields["must_hit"].as_bool();
     let kind = match (fields["assert_type"].as_str(), must_hit) {
         (Some("always"), Some(false)) => Kind::AlwaysOrUnreachable,
         (Some("always"), _) => Kind::Always,
+        (Some("sometimes"), Some(false)) => Kind::SometimesOrUnreachable,
         (Some("sometimes"), _) => Kind::Sometimes,
         (Some("reachability"), Some(true)) => Kind::Reachable,
         (Some("reachability"), Some(false)) => Kind::Unreachable,
@@ -154,8 +157,11 @@ fn assertion(fields: &Value) -> Result<Assertion, &'static str> {
     let condition = match kind {
         _ if !is_hit => None,
         Kind::Reachable | Kind::Unreachable => Some(kind == Kind::Reachable),
-        Kind::Always | Kind::AlwaysOrUnreachable | Kind::Sometimes => {
-            let condition = fields["condition"].as_bool();
+        Kind::Always
+        | Kind::AlwaysOrUnreachable
+        | Kind::Sometimes
+        | Kind::SometimesOrUnreachable => {
+            let condition = fields.get("condition").and_then(|it| truth(it, text));
             Some(condition.ok_or("`condition` must be true or false")?)
         }
     };
@@ -179,6 +185,26 @@ fn assertion(fields: &Value) -> Result<Assertion, &'static str> {
         }),
         condition,
         details: fields["details"].clone(),
+    })
+}
+
+/// The SDKs of Python and JavaScript send any value, and count it as their language's `if` does.
+fn truth(condition: &Value, message: &str) -> Option<bool> {
+    // A message names no language, but only JavaScript's SDK has its fields in this order.
+    let is_javascript = || {
+        let keys = ["id", "message", "location", "assert_type", "hit"];
+        let places = keys.map(|key| message.find(&format!("\"{key}\":")));
+        places[0].is_some() && places.is_sorted()
+    };
+    Some(match condition {
+        Value::Null => false,
+        Value::Bool(is_true) => *is_true,
+        Value::Number(number) => number.as_f64() != Some(0.0),
+        // True for an SDK, but a shell script that has quoted its result means the opposite.
+        Value::String(text) if text.eq_ignore_ascii_case("false") => return None,
+        Value::String(text) => !text.is_empty(),
+        Value::Array(items) => !items.is_empty() || is_javascript(),
+        Value::Object(fields) => !fields.is_empty() || is_javascript(),
     })
 }
 

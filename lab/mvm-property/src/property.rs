@@ -64,7 +64,7 @@ impl Property {
     pub fn violation(&self) -> Option<&Example> {
         self.first_false
             .as_ref()
-            .filter(|_| self.kind != Kind::Sometimes)
+            .filter(|_| !matches!(self.kind, Kind::Sometimes | Kind::SometimesOrUnreachable))
     }
 
     /// Returns the result that best explains its status.
@@ -90,7 +90,8 @@ impl Property {
     }
 
     pub(crate) fn update_status(&mut self, rules: &Rules) {
-        let is_optional = matches!(self.kind, Kind::AlwaysOrUnreachable | Kind::Unreachable);
+        let is_optional = matches!(self.kind, Kind::AlwaysOrUnreachable | Kind::Unreachable)
+            || self.kind == Kind::SometimesOrUnreachable && self.first_false.is_none();
         self.status = match self.violation() {
             Some(_) if rules.is_known_failure(&self.name) => Status::KnownFailure,
             Some(_) => Status::Violated,

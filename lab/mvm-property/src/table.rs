@@ -81,7 +81,10 @@ impl Properties {
         let result = assertion.condition.map(|condition| match assertion.kind {
             Kind::Reachable => true,
             Kind::Unreachable => false,
-            Kind::Always | Kind::AlwaysOrUnreachable | Kind::Sometimes => condition,
+            Kind::Always
+            | Kind::AlwaysOrUnreachable
+            | Kind::Sometimes
+            | Kind::SometimesOrUnreachable => condition,
         });
         let example = Example {
             machine: machine.to_owned(),

@@ -42,12 +42,46 @@ fn each_kind_has_a_status_for_each_result() {
         (ALWAYS, [Unreached, Passed, Violated]),
         (("always", false), [Passed, Passed, Violated]),
         (("sometimes", true), [Unreached, Passed, Unreached]),
+        (("sometimes", false), [Passed, Passed, Unreached]),
         (("reachability", true), [Unreached, Passed, Passed]),
         (("reachability", false), [Passed, Violated, Violated]),
     ] {
         let status = |result| table(line("p", kind, result, "null")).ranked()[0].status;
         assert_eq!([None, Some(true), Some(false)].map(status), expected);
     }
+}
+
+#[test]
+fn a_condition_counts_as_in_the_language_of_its_sdk() {
+    let python = r#"{"antithesis_assert": {"condition": ?, "hit": true, "id": "p",
+        "message": "p", "assert_type": "always", "location": {}}}"#;
+    let javascript = r#"{"antithesis_assert":{"id":"p","message":"p","location":{},
+        "assert_type":"always","hit":true,"condition":?}}"#;
+    let long = format!("[{}0] {}", "0,".repeat(9000), "9".repeat(400));
+    let (passed, violated) = (Some(Status::Passed), Some(Status::Violated));
+    for (message, conditions, expected) in [
+        (python, r#"null 0 -0.0 "" [] {}"#, violated),
+        (python, r#"-1 0.5 "0" [0] {"a":0} "\udc80""#, passed),
+        (python, "NaN Infinity -Infinity [NaN]", passed),
+        (python, long.as_str(), passed),
+        (python, r#"False None 00 "false""#, None),
+        (python, "", None),
+        (javascript, "[] {}", passed),
+        (javascript, r#"null 0 """#, violated),
+    ] {
+        for condition in conditions.split(' ') {
+            let table = table(message.replace('?', condition));
+            let status = table.iter().next().map(|it| it.status);
+            assert_eq!(status, expected, "{condition}");
+            assert_eq!(table.remark().is_some(), expected.is_none());
+        }
+    }
+}
+
+#[test]
+fn the_status_of_the_set_up_may_stand_alone() {
+    assert!(table(r#"{"antithesis_setup":"complete"}"#).setup_complete);
+    assert!(!table(r#"{"antithesis_setup":"begun"}"#).setup_complete);
 }
 
 #[test]

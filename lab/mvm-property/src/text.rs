@@ -20,6 +20,7 @@ impl Display for Kind {
             Kind::Always => "always",
             Kind::AlwaysOrUnreachable => "always or unreachable",
             Kind::Sometimes => "sometimes",
+            Kind::SometimesOrUnreachable => "sometimes or unreachable",
             Kind::Reachable => "reachable",
             Kind::Unreachable => "unreachable",
         })
