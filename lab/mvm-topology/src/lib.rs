@@ -21,6 +21,7 @@ mod host_build;
 mod host_use;
 mod hosts;
 mod image;
+mod kubernetes;
 mod limits;
 mod links;
 mod load;

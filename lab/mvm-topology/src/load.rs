@@ -6,6 +6,7 @@ use crate::{
     compose,
     definition::{Definition, SCRIPT_FILE, Selection, TOPOLOGY_FILE},
     file::{FileError, FilePlace},
+    kubernetes,
     topology::{Topology, absolute},
 };
 
@@ -46,6 +47,7 @@ impl Definition {
             files.extend_from_slice(&selection.files);
         }
         if !files.is_empty() {
+            files.iter().try_for_each(|file| kubernetes::refuse(file))?;
             if selection.named_variant().is_some() {
                 return Err(FileError::Form {
                     place: FilePlace::whole(&files[0]),
@@ -54,6 +56,9 @@ impl Definition {
                 });
             }
             return compose::read(files, selection);
+        }
+        if !file.exists() {
+            kubernetes::refuse(path)?;
         }
         let topology = Topology::read_toml(&file, selection)?;
         if has_flags {
@@ -199,6 +204,31 @@ mod tests {
                         .is_none_or(|container| container.skips_flush)
                 );
             }
+        }
+    }
+
+    #[test]
+    fn kubernetes_is_refused_by_name_unless_there_is_a_test() {
+        let pods = "# Pods\n---\nkind: Pod\napiVersion: v1\n---\napiVersion: v1\nkind: Pod";
+        for (name, text) in [
+            ("pods.yml", pods),
+            ("config/manifests/db/pods.yaml", pods),
+            ("pod.json", "{\n  \"apiVersion\": \"v1\"\n}"),
+            ("Chart.yaml", "apiVersion: v2\nname: db"),
+            ("templates/a.yaml", "{{- if .Values.a }}\napiVersion: v1"),
+            ("base/kustomization.yaml", "resources: [../db]"),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let (root, file) = (folder.path(), folder.path().join(name));
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(&file, text).unwrap();
+            for path in [root, file.as_path()] {
+                let error = Definition::read(path, &Selection::default()).unwrap_err();
+                assert!(error.to_string().contains("Kubernetes is not"), "{error}");
+            }
+            let compose = "name: a\nservices: { a: { image: a } }\nx-pod:\n  apiVersion: v1";
+            std::fs::write(root.join("compose.yaml"), compose).unwrap();
+            Definition::read(root, &Selection::default()).unwrap();
         }
     }
 
