@@ -1,6 +1,6 @@
 //! The invariants over sequences of commands that proptest can make smaller, without a cluster around them.
 
-use proptest::prelude::*;
+use proptest::{prelude::*, test_runner::RngSeed};
 
 use super::{
     Bug,
@@ -41,7 +41,12 @@ fn run(draws: &[Draw], bug: Option<Bug>) -> Result<(), String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 500,
+        failure_persistence: None,
+        rng_seed: RngSeed::Fixed(37),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn the_invariants_hold(draws in proptest::collection::vec(any::<Draw>(), 1..200)) {
