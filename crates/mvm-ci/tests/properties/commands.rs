@@ -97,6 +97,17 @@ fn a_harness_without_templates_needs_a_result() {
 }
 
 #[test]
+fn a_crash_counts_from_the_set_up_to_the_last_moment() {
+    let crash = "ln -s /bin/sh /tmp/ash; /tmp/ash -c \"kill -SEGV \\$\\$\"; true";
+    let early = container("sdk.jsonl", &format!("sleep 1; {crash}"), "");
+    for project in [early, project(SERVER, "singleton_driver_x", crash)] {
+        project
+            .run("mvm-ci test . --time 2s --faults none", 1)
+            .has(r#"does not crash": false"#);
+    }
+}
+
+#[test]
 fn a_misplaced_template_is_refused() {
     let project = container("sdk.jsonl", "", "");
     let mount = r#"sed -i "s|volumes: .|&'./commands:/opt/antithesis/v1:ro', |" compose.yaml"#;

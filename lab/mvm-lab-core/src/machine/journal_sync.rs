@@ -10,16 +10,29 @@ use super::Machine;
 use crate::activity::Activity;
 
 const MARKER: &str = "the journal is complete up to here";
+/// The handler of a crash reports it before the dump ends. A program may crash again and again.
+const AWAIT_DUMPS: &str = "for i in 1 2 3 4 5 6 7 8 9; do
+    grep -qs '^CoreDumping:.1' /proc/[0-9]*/status || break; sleep 0.3; done";
 
 impl Machine {
     /// Waits until all that the journal has now was published as [`Activity`]. Returns false if
     /// that failed or took longer than `allowed`, and true if the machine runs no systemd now.
     #[boxed]
     pub async fn sync_journal(&self, allowed: Duration) -> bool {
-        if !self.has_systemd() || self.awake_agent().is_err() {
+        !self.has_systemd() || self.sync_after("true", allowed).await
+    }
+
+    /// The same for the reports of all crashes so far, also without systemd.
+    #[boxed]
+    pub(crate) async fn sync_crash_reports(&self, allowed: Duration) -> bool {
+        self.sync_after(AWAIT_DUMPS, allowed).await
+    }
+
+    async fn sync_after(&self, first: &str, allowed: Duration) -> bool {
+        if self.awake_agent().is_err() {
             return true;
         }
-        if self.service_ended(JOURNAL).await.is_some() {
+        if self.has_systemd() && self.service_ended(JOURNAL).await.is_some() {
             return false;
         }
         let has_arrived = Arc::new(Watched::<bool>::default());
@@ -33,7 +46,10 @@ impl Machine {
             }
         });
         let synced = async {
-            let command = format!("systemd-cat -t mvm-ci -p notice echo {MARKER}");
+            let command = match self.has_systemd() {
+                true => format!("{first}; systemd-cat -t mvm-ci -p notice echo {MARKER}"),
+                false => format!("{first}; echo '<2>mvm-ci: {MARKER}' >/dev/kmsg"),
+            };
             self.succeed(&command).await.is_ok() && has_arrived.wait_for(|has| *has).await
         };
         timeout(allowed, synced).await.unwrap_or(false)

@@ -15,6 +15,8 @@ use crate::machine::CrashReport;
 pub(super) const SETTLING_TIME: Duration = Duration::from_secs(1);
 /// The watchdog aborts all processes of a unit, some of them after the main one has ended.
 const WATCHDOG_AFTERMATH: Duration = Duration::from_secs(30);
+/// A kill or a stop that is still in progress explains the crashes of tools for at most this long.
+const ENDING_TIME: Duration = Duration::from_secs(10);
 /// The limit of each collection that a guest can fill.
 pub(super) const ENTRIES_MAX: usize = 100;
 
@@ -55,6 +57,8 @@ pub(super) struct PendingExit {
     /// When the previous life of the service or machine ended.
     pub(super) previous_end: Option<Duration>,
     pub(super) stage: Stage,
+    /// Whether a crash counts even if its program did not run when the workload began.
+    pub(super) counts_any_program: bool,
 }
 
 /// The part of its life in which a service ended.
@@ -86,6 +90,7 @@ impl PendingExit {
         machine: &str,
         report: CrashReport<'_>,
         previous_end: Option<Duration>,
+        counts_any_program: bool,
     ) -> PendingExit {
         PendingExit {
             machine: machine.to_owned(),
@@ -97,6 +102,7 @@ impl PendingExit {
             origin: ExitOrigin::Kernel(shortened(report.program)),
             previous_end,
             stage: Stage::Running,
+            counts_any_program,
         }
     }
 
@@ -120,6 +126,13 @@ impl BootState {
         let of_units = self.journal.values().map(|(_, output)| output);
         let mut outputs = self.services.values().chain(of_units);
         outputs.any(|output| output.crash_report(now).is_some())
+    }
+
+    /// Returns whether the lab is ending processes, on which others may depend.
+    pub(super) fn is_ending(&self, now: Duration) -> bool {
+        let kill = self.last_kill.filter(|_| !self.killed.is_empty());
+        let mut begun = self.stopping.values().chain(&kill);
+        self.is_shutting_down || begun.any(|at| now < *at + ENDING_TIME)
     }
 
     /// Returns whether a report of the kernel only repeats the end of a service, or follows from

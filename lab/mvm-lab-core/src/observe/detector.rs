@@ -41,6 +41,8 @@ pub(super) struct IncidentDetector {
     expected_crashes: Vec<LogPattern>,
     pending: VecDeque<PendingExit>,
     pub(super) has_workload: bool,
+    /// Whether the current set-up is that of a harness that has reported `setup_complete`.
+    pub(super) is_set_up: bool,
 }
 
 impl IncidentDetector {
@@ -70,6 +72,12 @@ impl IncidentDetector {
         if let Some(machine) = self.machines.get_mut(machine) {
             machine.last_known_failure = Some(at);
         }
+    }
+
+    pub(super) fn note_command_line(&mut self, now: Duration, name: &str, label: &str, line: &str) {
+        let matched = find_match(&self.expected_crashes, line, line).and(Some(line));
+        let crashes = &mut self.machine(name).crashes;
+        crashes.note_line(now, label, None, matched);
     }
 
     pub(super) fn expect_ends(&mut self, now: Duration, machine: &str, ends: ExpectedEnds) {
@@ -303,12 +311,16 @@ impl IncidentDetector {
                     machine.crashes.last_report = Some(now);
                     let previous_end = machine.crashes.previous_end(report.unit);
                     let released = machine.dumps.deadline(now).unwrap_or(now);
+                    let counts_any_program = (self.is_set_up || self.log.phase == Phase::Commands)
+                        && !machine.boot.is_ending(now)
+                        && machine.pressed_until <= now;
                     self.pending.push_back(PendingExit::of(
                         now,
                         released,
                         name,
                         report,
                         previous_end,
+                        counts_any_program,
                     ));
                 }
             }
@@ -440,6 +452,7 @@ impl IncidentDetector {
                 origin,
                 previous_end,
                 stage,
+                counts_any_program: false,
             });
         }
     }

@@ -90,6 +90,7 @@ impl WatchedMachine {
             _ => self.boot.diagnose_unit(exit),
         };
         let is_script = log.phase == Phase::Script;
+        let counts_any = is_script || exit.counts_any_program;
         let misses_peer = exit.stage != Stage::Running && blames_peer(&lines)
             || log.phase == Phase::Containers && !shows_defect(&lines);
         let (kind, detail) = match (&exit.origin, cause) {
@@ -106,7 +107,7 @@ impl WatchedMachine {
             // A script's commands send signals.
             (_, Cause::Error) if is_script && signal.is_some() => return None,
             (ExitOrigin::Kernel(program), Cause::Signal(name))
-                if is_expected || !is_script && !self.programs.contains(program) =>
+                if is_expected || !(counts_any || self.programs.contains(program)) =>
             {
                 (IncidentKind::Exit, Some(name))
             }

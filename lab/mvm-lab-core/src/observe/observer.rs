@@ -89,10 +89,7 @@ impl RunObserver {
             _subscription,
         };
         if observer.denies(&[Code::Crash, Code::Exit]) {
-            observer
-                .machines
-                .iter()
-                .for_each(|machine| machine.report_crashes_from_next_start());
+            observer.report_crashes();
         }
         observer
     }
@@ -128,6 +125,25 @@ impl RunObserver {
         detector.log.enter(Phase::Setup, |_| was_setup);
         detector.log.policy = policy;
         detector.set_patterns(section);
+        detector.is_set_up = false;
+    }
+
+    /// Makes the machines that start from now on report the crashes of all processes.
+    pub fn report_crashes(&self) {
+        for machine in &self.machines {
+            machine.report_crashes_from_next_start();
+        }
+    }
+
+    /// Notes `setup_complete`. Crashes count from here, although the workload begins later.
+    pub fn end_setup(&self) {
+        self.detector.lock().is_set_up = true;
+    }
+
+    /// Notes a line of a test command, which may announce an expected crash.
+    pub fn note_command_line(&self, machine: &str, label: &str, line: &str) {
+        let (now, mut detector) = (self.recorder.elapsed(), self.detector.lock());
+        detector.note_command_line(now, machine, label, line);
     }
 
     /// Ends a set-up that has failed, and adds the likely cause to its failure.
@@ -188,8 +204,12 @@ impl RunObserver {
         } else {
             Phase::Commands
         };
+        let was_set_up = detector.is_set_up;
         detector.log.enter(phase, |it| {
-            it.kind.remedy().is_some() || it.kind == IncidentKind::ForbiddenLog && !is_scripted
+            let is_of_process = it.subject != it.service;
+            it.kind.remedy().is_some()
+                || it.kind == IncidentKind::Crash && is_of_process && was_set_up
+                || it.kind == IncidentKind::ForbiddenLog && !is_scripted
         });
     }
 
@@ -526,8 +546,13 @@ impl RunObserver {
 
     /// Returns the machines whose journal could not be read to its end.
     async fn sync_journals(&self, allowed: Duration) -> Vec<&str> {
+        let has_commands = self.detector.lock().log.phase == Phase::Commands;
         let synced = self.machines.iter().map(|machine| async move {
-            (!machine.sync_journal(allowed).await).then(|| machine.name())
+            let is_synced = match has_commands {
+                true => machine.sync_crash_reports(allowed).await,
+                false => machine.sync_journal(allowed).await,
+            };
+            (!is_synced).then(|| machine.name())
         });
         join_all(synced).await.into_iter().flatten().collect()
     }

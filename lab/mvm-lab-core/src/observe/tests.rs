@@ -406,6 +406,35 @@ fn test_commands_may_kill_a_container_but_its_other_errors_fail() {
     }
 }
 
+#[test]
+fn with_test_commands_the_crash_of_any_program_fails_unless_it_is_excused() {
+    let crash = ConsoleLine("[    9.1] mvm-ci: fatal signal 11 in 0::/: store");
+    let quit = ConsoleLine("[    9.1] mvm-ci: fatal signal 3 in 0::/: store");
+    for (keys, activities, fails) in [
+        ("", vec![crash], true),
+        ("", vec![crash, Killing("db")], true),
+        ("", vec![quit], false),
+        ("", vec![Killing("db"), crash, Killing("db")], false),
+        ("", vec![Stopping("db"), crash], false),
+        ("", vec![ShuttingDown, crash], false),
+        ("", vec![MemoryTaken(100), crash], false),
+        ("", vec![FillingDisk, crash], false),
+        ("exits = 'expected'", vec![crash], false),
+        ("expected_crashes = ['on purpose']", vec![crash], false),
+        ("expected_crashes = ['other']", vec![crash], true),
+    ] {
+        for phase in [Phase::Commands, Phase::Setup, Phase::Clients] {
+            let mut detector = detector(keys);
+            (detector.log.phase, detector.is_set_up) = (phase, phase == Phase::Setup);
+            detector.note_command_line(Duration::ZERO, "a", "first_x", "on purpose");
+            feed(&mut detector, &activities);
+            let has_failed = detector.log.incidents.iter().any(|it| it.fails);
+            let expected = fails && phase != Phase::Clients;
+            assert_eq!(has_failed, expected, "{keys} {activities:?}");
+        }
+    }
+}
+
 const MEMORY: Activity<'_> = ConsoleLine("[    9.1] Out of memory: Killed process 90 (db)");
 const REFUSED: &str = "panic: dial tcp 10.0.0.1:80: connect: connection refused";
 

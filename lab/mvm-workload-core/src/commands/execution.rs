@@ -172,6 +172,8 @@ impl<'a> Executor<'a> {
         let mut keep = |lines: Vec<String>| {
             for line in lines {
                 self.log(machine, label, &format!("| {line}"));
+                let observer = self.run.observer();
+                observer.note_command_line(machine.name(), label, &line);
                 tail.push_back(line.chars().take(LINE_CHARACTERS_MAX).collect());
                 tail.drain(..tail.len().saturating_sub(LINES_KEPT));
             }
@@ -181,22 +183,28 @@ impl<'a> Executor<'a> {
             Event::Stderr(bytes) => keep(stderr.push(&bytes)),
             Event::StdoutClosed | Event::Exit(_) => {}
         };
-        let mut was_killed = false;
+        let (mut has_kill_begun, mut was_killed) = (false, false);
+        let mut killing = std::pin::pin!(kill_descendants(machine, label));
         let status = loop {
             tokio::select! {
                 biased;
-                _ = self.is_killing.wait_for(|is| *is), if !was_killed => {
+                _ = self.is_killing.wait_for(|is| *is), if !has_kill_begun => has_kill_begun = true,
+                () = &mut killing, if has_kill_begun && !was_killed => {
                     was_killed = true;
                     // A closed channel shows in the next event.
                     let _ = running.kill();
                 }
                 event = running.next_event() => match event {
-                    Ok(Some(Event::Exit(status))) => break Some(status).filter(|_| !was_killed),
+                    Ok(Some(Event::Exit(status))) => break (!has_kill_begun).then_some(status),
                     Ok(Some(event)) => read(event),
                     Ok(None) | Err(_) => break None,
                 },
             }
         };
+        if has_kill_begun && !was_killed {
+            killing.await;
+            let _ = running.kill();
+        }
         let deadline = Instant::now() + OUTPUT_TIMEOUT;
         while Instant::now() < deadline
             && let Ok(Ok(Some(event))) = timeout_at(deadline, running.next_event()).await
@@ -207,9 +215,6 @@ impl<'a> Executor<'a> {
             stdout.finish().into_iter().chain(stderr.finish()),
         ));
         self.leave_behind(running);
-        if was_killed {
-            kill_descendants(machine, label).await;
-        }
         let Some(status) = status else {
             self.log(machine, label, "was interrupted");
             return Executed::Interrupted;
@@ -252,17 +257,21 @@ impl<'a> Executor<'a> {
     }
 }
 
-/// Kills the processes that have left the group of an execution, as GNU `timeout` does.
+/// Kills the processes of an execution, also those that have left its group, as GNU `timeout` does.
+/// All are stopped first, so that none can crash or fail an assertion because another is gone.
 async fn kill_descendants(machine: &Machine, label: &str) {
     let mark = shell_line(&[format!("{MARK}={label}")]);
     let script = format!(
-        r#"cd /proc; found=1
+        r#"cd /proc; found=1 all=
         while [ -n "$found" ]; do
             found=
             for pid in [0-9]*; do
-                [ -e $pid/exe ] && tr '\0' '\n' <$pid/environ | grep -Fxq {mark} && kill -9 $pid && found=1
+                case $all in *" $pid "*) continue; esac
+                [ -e $pid/exe ] && tr '\0' '\n' <$pid/environ | grep -Fxq {mark} || continue
+                kill -STOP $pid -$pid; found=1 all=" $pid -$pid $all"
             done
-        done"#
+        done
+        kill -9 $all"#
     );
     // A machine that is gone has none.
     let _ = machine.execute(&script).await;

@@ -51,6 +51,7 @@ impl Harness {
         let is_restored = is_cached && run.restore_formed(&inputs).await?;
         let started = async {
             let first_start = if is_restored {
+                run.observer().end_setup();
                 recall_first_start(spec)
             } else {
                 let took =
@@ -82,6 +83,9 @@ impl Harness {
 #[boxed]
 async fn set_up(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Duration> {
     let (began, allowed) = (Instant::now(), spec.section.setup);
+    if named.is_empty() {
+        run.observer().report_crashes();
+    }
     try_join_all(run.lab.routers().map(|router| ports::start_if_off(router))).await?;
     try_join_all(run.machines().map(|machine| ports::start_if_off(machine))).await?;
     if named.is_empty() {
@@ -97,6 +101,7 @@ async fn set_up(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Durati
             ));
         };
         ended?;
+        run.observer().end_setup();
     } else if !spec.request.is_prepared {
         until_ready(run).await?;
     }
