@@ -20,6 +20,7 @@ pub(crate) fn expand_short_forms(service: &mut Node) {
     };
     rewrite("environment", assignments);
     rewrite("sysctls", assignments);
+    rewrite("labels", assignments);
     rewrite("networks", |node| {
         keyed(node, |name, _| (name, Value::Null))
     });

@@ -126,6 +126,8 @@ pub struct Service {
     pub cpus: Option<f64>,
     /// Commands to run after each start.
     pub post_start: Vec<Hook>,
+    /// From `labels`.
+    pub labels: BTreeMap<String, Placed<String>>,
     /// The service's `x-mvm-ci`.
     pub extension: Option<Placed<serde_json::Value>>,
 }

@@ -83,6 +83,10 @@ pub(crate) fn read(
             .into_iter()
             .map(|(name, value, _)| (name, value.unwrap_or_default()))
             .collect(),
+        labels: assignments(reader, node, "labels")
+            .into_iter()
+            .map(|(name, value, node)| (name, node.placed(value.unwrap_or_default())))
+            .collect(),
         shm_size: reader.bytes(node, "shm_size"),
         memory: either(
             reader,

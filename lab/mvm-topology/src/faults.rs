@@ -1,14 +1,17 @@
 //! The faults that are injected while a workload runs, and their targets.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use mvm_fault_core::{FaultChoice, NemesisKind};
 use mvm_text::listed;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    machine::MachineConfig, operations::DeclaredFaults, service::is_same_service,
-    suggestion::is_near_miss, workload::WorkloadSection,
+    exemption::Exemption, machine::MachineConfig, operations::DeclaredFaults,
+    service::is_same_service, suggestion::is_near_miss, workload::WorkloadSection,
 };
 
 /// The section `faults`.
@@ -24,6 +27,9 @@ pub struct FaultSection {
     pub machines: FaultMachines,
     /// The only kinds that may hit a group, machine, service or unit, by its name.
     pub only: BTreeMap<String, FaultChoice>,
+    /// The classes of faults that spare a group or machine, by its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub exempt: BTreeMap<String, Vec<Exemption>>,
     /// The longest wait for the system's reaction to a fault, if the topology sets it.
     pub failover: Option<Duration>,
     /// The named operations, and the steps of member changes.
@@ -38,6 +44,7 @@ impl Default for FaultSection {
             recovery: Duration::from_secs(120),
             machines: FaultMachines::default(),
             only: BTreeMap::new(),
+            exempt: BTreeMap::new(),
             failover: None,
             declared: DeclaredFaults::default(),
         }
@@ -99,6 +106,21 @@ impl FaultSection {
             FaultMachines::All => machine.is_under_test(),
             FaultMachines::Named(names) => names.iter().any(|name| machine.is_named(name)),
         }
+    }
+
+    /// Returns whether `servers` or `machines` has the name of a machine or of its group.
+    pub fn names(&self, machine: &MachineConfig, workload: &WorkloadSection) -> bool {
+        workload.servers.contains(&machine.name)
+            || matches!(self.machines, FaultMachines::Named(_)) && self.hits(machine, workload)
+    }
+
+    /// Returns the exemptions of a machine and of its group.
+    pub fn exemptions(&self, machine: &MachineConfig) -> BTreeSet<Exemption> {
+        let own = self
+            .exempt
+            .iter()
+            .filter(|(name, _)| machine.is_named(name));
+        own.flat_map(|(_, classes)| classes).copied().collect()
     }
 
     /// Returns whether the limits of a machine and of its group allow a kind.

@@ -14,6 +14,7 @@ mod compose;
 mod container;
 mod definition;
 mod error;
+mod exemption;
 mod exits;
 mod faults;
 mod file;
@@ -55,6 +56,7 @@ pub use self::{
     },
     definition::{Definition, SCRIPT_FILE, Selection, TOPOLOGY_FILE},
     error::{TopologyError, bad_upgrade},
+    exemption::Exemption,
     exits::{ExitPolicy, Exits},
     faults::{FaultMachines, FaultSection},
     file::{FileError, FilePlace, file_schema},

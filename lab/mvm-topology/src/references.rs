@@ -52,6 +52,7 @@ impl Topology {
         self.check_machines(&self.faults.declared.members.spares)
             .map_err(at(["faults", "members"]))?;
         self.check_targets().map_err(at(["faults", "machines"]))?;
+        self.check_exempt().map_err(at(["faults", "exempt"]))?;
         self.check_limits().map_err(at(["faults", "only"]))
     }
 
@@ -165,6 +166,18 @@ impl Topology {
             }
         }
         Ok(())
+    }
+
+    /// Harnesses also label one-shot containers, so those are accepted.
+    fn check_exempt(&self) -> Result<(), String> {
+        let mut names = Vec::from_iter(self.faults.exempt.keys().cloned());
+        names.retain(|name| {
+            !self
+                .machines
+                .iter()
+                .any(|it| it.is_named(name) && it.is_one_shot())
+        });
+        self.check_machines(&names)
     }
 
     fn check_limits(&self) -> Result<(), String> {
@@ -301,6 +314,8 @@ mod tests {
         for (keys, expected) in [
             ("faults.machines = ['router2']", "they can hit db, web"),
             ("faults.only.db = ['kill', '-kill']", "subtracts every"),
+            ("faults.exempt.log = ['kill']", "they can hit db, web"),
+            ("faults.exempt.db = ['power']", "network"),
             ("faults.machines = []", "set kinds = []"),
             ("faults.machines = 'db'", "or a list of groups and machines"),
             ("faults.only.nginx = []", "write \"nginx.service\""),

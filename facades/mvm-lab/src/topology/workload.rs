@@ -164,6 +164,7 @@ pub(super) struct WorkloadExtras {
     preload: Option<internal::Preload>,
     machines: internal::FaultMachines,
     only: BTreeMap<String, FaultChoice>,
+    exempt: BTreeMap<String, Vec<internal::Exemption>>,
     failover: Option<Duration>,
     declared: internal::DeclaredFaults,
     properties: internal::Rules,
@@ -182,6 +183,7 @@ impl WorkloadExtras {
         let mut extras = WorkloadExtras {
             machines: topology.faults.machines.clone(),
             only: topology.faults.only.clone(),
+            exempt: topology.faults.exempt.clone(),
             failover: topology.faults.failover,
             declared: topology.faults.declared.clone(),
             properties: topology.properties.clone(),
@@ -234,6 +236,7 @@ impl WorkloadExtras {
         }
         topology.faults.machines = self.machines;
         topology.faults.only = self.only;
+        topology.faults.exempt = self.exempt;
         topology.faults.failover = self.failover;
         topology.faults.declared = self.declared;
         topology.properties = self.properties;

@@ -17,6 +17,7 @@ use std::{
 
 use mvm_compose::{Error, Options, Place, Problem, Project, Service, ServiceFilter};
 use mvm_machine_core::arch;
+use mvm_text::{listed, quoted};
 use mvm_verdict::Syntax;
 
 use self::{
@@ -26,12 +27,15 @@ use self::{
 use crate::{
     definition::{Definition, SCRIPT_FILE, Selection},
     error::TopologyError,
+    exemption::Exemption,
     file::{FileError, FilePlace, workload::WorkloadTable},
     limits::MACHINES_MAX,
     sharing::share_mounts,
     topology::Topology,
     verdict::RuleProblem,
 };
+
+const EXEMPTION_LABEL: &str = "com.antithesis.exclude_from_faults";
 
 /// The machines of each service.
 type Machines = BTreeMap<String, Vec<String>>;
@@ -114,6 +118,12 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     topology.boot_timeout = settings.boot_timeout.unwrap_or(topology.boot_timeout);
     topology.wall_clock = settings.wall_clock;
     topology.faults = (&settings.faults).into();
+    for service in project.services.iter().filter(|it| it.replicas > 0) {
+        if let Some(label) = service.labels.get(EXEMPTION_LABEL) {
+            let entry = topology.faults.exempt.entry(service.name.clone());
+            entry.or_insert(exemptions(&label.value, &label.place)?);
+        }
+    }
     topology.properties = settings.properties;
     topology.syntax = Syntax::Compose;
     topology.script = settings.script.into();
@@ -155,6 +165,18 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
         compose_inputs: project.inputs.clone(),
         warnings: warnings.iter().map(Problem::to_string).collect(),
     })
+}
+
+fn exemptions(label: &str, place: &Place) -> Result<Vec<Exemption>, Problem> {
+    let parse = |word: &str| {
+        let class = Exemption::ALL.into_iter().find(|it| it.name() == word);
+        class.ok_or_else(|| {
+            let (word, known) = (quoted(word), listed(Exemption::ALL.map(Exemption::name)));
+            place.problem(format!("{EXEMPTION_LABEL}: {word} is not one of {known}"))
+        })
+    };
+    let words = label.split(',').map(str::trim);
+    words.filter(|word| !word.is_empty()).map(parse).collect()
 }
 
 fn check_platform(service: &Service) -> Result<(), Problem> {

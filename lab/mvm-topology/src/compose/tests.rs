@@ -374,3 +374,25 @@ fn an_upgrade_replaces_the_image_and_variables_of_each_replica() {
             .contains_key("MODE")
     );
 }
+
+#[test]
+fn a_label_exempts_a_service_unless_the_key_replaces_it() {
+    let text = "x-mvm-ci: { faults: { exempt: { c: [] } } }
+services:
+  a: { image: a, scale: 2, labels: { com.antithesis.exclude_from_faults: 'kill, network,' } }
+  b: { image: a, labels: [x, com.antithesis.exclude_from_faults=stop], x-mvm-ci: { once: true } }
+  c: { extends: b }";
+    let Topology {
+        machines, faults, ..
+    } = read(text).unwrap().topology;
+    let classes = |machine| listed(faults.exemptions(machine).iter().map(|it| it.name()));
+    assert_eq!(
+        Vec::from_iter(machines.iter().map(classes)),
+        ["network, kill", "network, kill", "stop", "none"]
+    );
+    let error = read(&text.replace("kill", "kil")).unwrap_err();
+    assert!(
+        error.contains(":4: ") && error.contains("\"kil\" is not"),
+        "{error}"
+    );
+}

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 use super::duration;
 use crate::{
     definition::{Selection, consistency},
+    exemption::Exemption,
     exits::Exits,
     faults::{FaultMachines, FaultSection},
     limits::{FAULT_INTERVAL_RANGE, RECORDS_MAX, VALUE_BYTES_MAX, VALUE_BYTES_MIN},
@@ -60,6 +61,8 @@ pub(crate) struct FaultTable {
     /// The only kinds that may hit a group, machine, service or unit, by its name.
     #[schemars(with = "BTreeMap<String, Vec<KindWord>>")]
     only: BTreeMap<String, KindList>,
+    /// The classes of faults that spare a group or machine, by its name.
+    exempt: BTreeMap<String, Vec<Exemption>>,
     /// The longest wait for a failover or another reaction to a cut or a pause.
     #[serde(deserialize_with = "interval")]
     #[schemars(with = "Option<String>")]
@@ -139,6 +142,7 @@ impl From<&FaultTable> for FaultSection {
                 .iter()
                 .map(|(name, list)| (name.clone(), list.0.clone()))
                 .collect(),
+            exempt: table.exempt.clone(),
             failover: table.failover,
             declared: DeclaredFaults {
                 operations: table.operations.clone(),
