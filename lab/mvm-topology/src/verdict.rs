@@ -18,6 +18,7 @@ const MACHINE_CODES: &[Code] = &[
     Code::MemberDown,
     Code::CatchingUp,
     Code::NeedsMember,
+    Code::CommandFiles,
     Code::KernelCrash,
     Code::MachineBusy,
     Code::HostStarved,

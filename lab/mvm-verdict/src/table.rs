@@ -70,6 +70,10 @@ codes! {
     InputMissing "input-missing" Unknown [Fixed, ExcusesAll]
         "A client needed a file that is not among the recorded inputs, or that has changed."
         "Use today's files with `--test DIR`, or let a pack read the host's with `--trust`."
+    CommandFiles "command-files" Remark [ExcusesLater]
+        "A fault that loses files hit a container with test commands, because it had no other \
+         target."
+        "If the commands sync their files or keep none, name the container with `--servers`."
     HostStarved "host-starved" Remark [ExcusesTimeouts]
         "Machines waited for the host's CPUs during much of a wait."
         "Use a quieter host, or a longer time limit."

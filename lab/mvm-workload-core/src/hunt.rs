@@ -24,6 +24,8 @@ use crate::{
 pub const EPISODE: Duration = Duration::from_secs(30);
 /// The name of the step in which a run injects its faults.
 pub const FAULT_STEP: &str = "inject faults";
+/// The name of the step whose notes list the targets of faults.
+pub const TARGETS_STEP: &str = "choose the targets";
 /// In one of so many episodes, beginning with the first, the clients of a queue only enqueue.
 const ADDING_INTERVAL: u32 = 3;
 

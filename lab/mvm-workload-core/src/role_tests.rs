@@ -7,7 +7,8 @@ use mvm_lab_core::fault::NemesisKind::{self, Kill, Partition, Power};
 use crate::{
     coverage::Coverage,
     faults::{
-        Action, Casting, PlannedFault, Planner, SearchRound, Shape, Target, split_off_reboots,
+        Action, Casting, PlannedFault, Planner, SearchRound, Shape, Target, Victim, among,
+        split_off_reboots,
     },
     hunt::Hunt,
     load::Load,
@@ -238,4 +239,47 @@ fn a_power_loss_does_not_count_for_shared_data() {
     );
     assert_eq!(after(|_| true, &[]), ([false, false], true, false));
     assert_eq!(after(|_| true, &[Power]), ([false, false], true, true));
+}
+
+#[test]
+fn no_network_fault_touches_a_link_of_an_exempt_machine() {
+    let shape = shape(
+        "machines = 'all', exempt = { db3 = ['network'], etcd = ['network'] }, kinds = \
+         ['partition', 'bridge', 'ring', 'one-way', 'delay', 'loss', 'slow-link']",
+    );
+    let victim = |name: &String| Victim {
+        name: name.clone(),
+        ..Victim::default()
+    };
+    for fault in Planner::new(1, shape.clone()).fill(20 * MINUTE) {
+        assert!(shape.sites.allow(&fault), "{fault}");
+        let victims = Vec::from_iter(fault.machines.iter().map(victim));
+        let members = [&fault.machines[..], &fault.from[..]].concat();
+        let whole = fault.action.faults(&victims, &shape.sites.others(&fault));
+        let whole = whole.into_iter().flat_map(|it| among(it, &members));
+        let parts = Vec::from_iter(whole.flat_map(|it| shape.sites.by_link(&it)));
+        assert!(!parts.is_empty(), "{fault}");
+        for part in parts.iter().map(ToString::to_string) {
+            let is_link = part.contains(" - ") || part.contains(" -> ");
+            assert!(
+                is_link && !part.contains("db3") && !part.contains("etcd"),
+                "{part}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_exemption_spares_only_its_classes() {
+    let shape = shape(
+        "machines = ['db1', 'db2', 'db3'], kinds = ['loss', 'power', 'stop', 'cpu'], \
+         exempt = { db1 = ['kill', 'stop'], db2 = ['pause'] }",
+    );
+    assert_eq!(
+        shape.sites.targets(&shape.kinds)[..2],
+        [
+            "db1: can get these faults: loss, cpu",
+            "db2: can get these faults: loss, power"
+        ]
+    );
 }

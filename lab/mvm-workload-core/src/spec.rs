@@ -4,7 +4,7 @@
 mod client;
 mod commands;
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
 use mvm_check_core::checkers::{DataModel, Level, Settings};
 use mvm_lab_core::{
@@ -294,6 +294,23 @@ impl Spec {
         Spec::new(&topology, self.request.clone())
     }
 
+    /// Protects the files of containers among `holders`, unless the `requested` workload names them.
+    pub(crate) fn spare_command_files(&mut self, requested: &Spec, holders: &BTreeSet<String>) {
+        for site in self
+            .sites
+            .0
+            .iter_mut()
+            .filter(|it| holders.contains(&it.machine))
+        {
+            site.has_command_files = self.topology.machines.iter().any(|it| {
+                it.name == site.machine
+                    && it.container.is_some()
+                    && !self.faults.names(it, &requested.section)
+            });
+        }
+        self.sites.spare_command_files(&self.faults.kinds.named);
+    }
+
     /// Returns the machines that clients use.
     pub(crate) fn servers<'r>(&self, run: &'r Run) -> Vec<&'r Arc<Machine>> {
         self.machines.iter().map(|name| run.machine(name)).collect()
@@ -318,6 +335,9 @@ impl Spec {
     /// Returns why the topology no longer allows a saved fault, which a replay injects anyway.
     pub fn why_forbidden(&self, fault: &PlannedFault) -> Option<String> {
         let kind = fault.action.kind();
+        if let Some(name) = fault.from.iter().find(|name| self.sites.keeps_links(name)) {
+            return Some(format!("{name} is exempt (faults.exempt)"));
+        }
         let mut hit = self.sites.0.iter().filter(|site| site.is_hit_by(fault));
         // Operator faults are checked when the client has declared them.
         let site = hit.find(|site| !kind.is_operator_fault() && !site.kinds.contains(&kind))?;
@@ -333,6 +353,8 @@ impl Spec {
             declared: self.faults.declared.clone(),
             every: self.faults.every.min(self.section.time),
             boots_slowly,
+            has_mild_cpu: self.section.client().is_none()
+                && !self.faults.kinds.named.contains(&NemesisKind::Cpu),
         }
     }
 }

@@ -60,8 +60,20 @@ fn nothing_of_a_killed_driver_runs_beside_the_last_command() {
     assert_eq!(ran.property(name)["status"], "passed");
     assert!(!ran.0.contains(name), "a single run names only failures");
     project
-        .run("mvm-ci test . --for 1s --jobs 1", 3)
+        .run("mvm-ci test . --for 1s --jobs 1 --faults=-cpu", 3)
         .has("no faults were injected");
+}
+
+#[test]
+fn a_hunt_names_its_targets_and_keeps_the_links_of_an_exempt_machine() {
+    let project = project(SERVER, "serial_driver_ping", "ping -c 1 -W 9 web");
+    let edit = r#"sed -i "s/kinds = /exempt.client = ['network'], &/" topology.toml
+        printf '\nmachines.peer = {}' >>topology.toml"#;
+    project.run(edit, 0);
+    project
+        .run("mvm-ci test . --for 1s --jobs 1", 0)
+        .has("web: can get these faults: partition")
+        .has("nothing was killed");
 }
 
 /// A container without templates, which reports `setup_complete` in `file` and then runs `script`.

@@ -45,7 +45,9 @@ fn never_restarts(site: &Site) -> bool {
 
 impl SystemCoverage {
     pub(crate) fn expect(&mut self, sites: &Sites) {
-        let (targets, spared): (Vec<_>, Vec<_>) = sites.0.iter().partition(|site| site.is_target);
+        self.spared.extend(sites.caveats());
+        let others = sites.0.iter().filter(|site| !site.is_exempt());
+        let (targets, spared): (Vec<_>, Vec<_>) = others.partition(|site| site.is_target);
         if !spared.is_empty() {
             let (names, them) = (
                 listed(spared.iter().map(|site| site.name())),

@@ -179,6 +179,9 @@ impl Planner {
                     ppm: sign * self.between(100, 50_000) as f64,
                 },
             },
+            NemesisKind::Cpu if self.shape.has_mild_cpu => Action::Cpu {
+                limit: percent(self.between(30, 80)),
+            },
             NemesisKind::Cpu => Action::Cpu {
                 limit: percent(self.between(5, 30)),
             },

@@ -1,7 +1,7 @@
 //! Decides from a topology which role each machine has, and which fault kinds can hit it.
 
 use mvm_lab_core::fault::NemesisKind;
-use mvm_topology::{FaultSection, MachineConfig, Topology, WorkloadSection};
+use mvm_topology::{Exemption, FaultSection, MachineConfig, Topology, WorkloadSection};
 
 use super::{Site, Sites, machines_needed};
 
@@ -53,7 +53,10 @@ impl System<'_> {
             is_spare: self.faults.declared.members.is_spare(machine),
             upgrades: machine.version_names().len().saturating_sub(1),
             is_target: self.is_target(machine),
-            neighbours: names(&self.all(|other| are_linked(machine, other))),
+            exemptions: self.faults.exemptions(machine),
+            neighbours: names(&self.all(|other| {
+                are_linked(machine, other) && !self.keeps_links(machine) && !self.keeps_links(other)
+            })),
             ..Site::default()
         };
         site.kinds.clone_from(&self.faults.kinds.kinds);
@@ -124,6 +127,14 @@ impl System<'_> {
     fn why_not(&self, kind: NemesisKind, machine: &MachineConfig, copies: usize) -> Option<String> {
         use NemesisKind::{ClientCut, Clock, Cpu, Hang, Kill, Pause, Stop};
         let (name, choice) = (&machine.name, &self.faults.kinds);
+        if self
+            .faults
+            .exemptions(machine)
+            .iter()
+            .any(|it| it.covers(kind))
+        {
+            return Some(format!("{name} is exempt (faults.exempt)"));
+        }
         if !self.faults.allows(kind, machine) {
             return Some(format!("faults.only limits the kinds for {name}"));
         }
@@ -186,16 +197,28 @@ impl System<'_> {
         if neighbours.is_empty() {
             return Some(format!("no machine shares a segment with {name}"));
         }
+        if neighbours.iter().all(|other| self.keeps_links(other)) {
+            return Some(format!(
+                "all neighbours of {name} are exempt (faults.exempt)"
+            ));
+        }
         let are_servers = |other: &MachineConfig| {
             self.workload.is_server(machine) && self.workload.is_server(other)
         };
         let partners = self.all(|other| {
             other.name != *name
+                && !self.keeps_links(other)
                 && self.is_target(other)
                 && (are_linked(machine, other) || are_servers(other))
         });
         (needed > 2 && partners.len() < 2)
             .then(|| format!("faults hit fewer than {needed} connected machines"))
+    }
+
+    fn keeps_links(&self, machine: &MachineConfig) -> bool {
+        self.faults
+            .exemptions(machine)
+            .contains(&Exemption::Network)
     }
 
     fn is_target(&self, machine: &MachineConfig) -> bool {

@@ -18,6 +18,7 @@ mod planner;
 mod repetition;
 mod scope;
 mod sites;
+mod sparing;
 mod target;
 #[cfg(test)]
 mod tests;

@@ -33,6 +33,8 @@ pub struct Shape {
     pub(crate) every: Duration,
     /// Whether a boot takes as long as several other faults.
     pub(crate) boots_slowly: bool,
+    /// Whether `cpu` leaves enough for test commands with time limits of their own.
+    pub(crate) has_mild_cpu: bool,
 }
 
 impl Shape {
@@ -44,6 +46,7 @@ impl Shape {
             declared: DeclaredFaults::default(),
             every,
             boots_slowly: false,
+            has_mild_cpu: false,
         }
     }
 }

@@ -83,7 +83,15 @@ pub(crate) fn repeat(
 
 /// Returns the site of a machine, and those of its role that may get the same faults.
 fn equals<'s>(machine: &str, sites: &'s Sites) -> Vec<&'s Site> {
-    let key = |site: &'s Site| (&site.role, &site.kinds, site.is_target, site.is_spare);
+    let key = |site: &'s Site| {
+        (
+            &site.role,
+            &site.kinds,
+            &site.exemptions,
+            site.is_target,
+            site.is_spare,
+        )
+    };
     let own = sites.machine(machine).map(key);
     sites
         .machines()

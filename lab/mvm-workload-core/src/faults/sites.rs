@@ -2,9 +2,10 @@
 //! `eligibility` derives them from a topology, and the nemesis adds what only a running system
 //! shows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mvm_lab_core::fault::NemesisKind;
+use mvm_topology::Exemption;
 
 use super::{Action, PlannedFault, Target};
 
@@ -24,7 +25,10 @@ pub(crate) struct Site {
     pub(crate) upgrades: usize,
     /// Whether the topology lets faults hit it.
     pub(crate) is_target: bool,
-    /// The machines that share a segment with it.
+    pub(crate) exemptions: BTreeSet<Exemption>,
+    /// Whether it is a container with test commands that the topology does not name as a target.
+    pub(crate) has_command_files: bool,
+    /// The machines that share a segment with it, if faults may hit the link.
     pub(crate) neighbours: Vec<String>,
     pub(crate) kinds: Vec<NemesisKind>,
     /// The requested kinds that cannot hit it, each with the reason.
@@ -47,6 +51,11 @@ impl Site {
             Some(service) => format!("{name}/{service}"),
             None => name.to_owned(),
         }
+    }
+
+    /// Returns whether it is exempt from all classes of faults.
+    pub(crate) fn is_exempt(&self) -> bool {
+        self.exemptions.len() == Exemption::ALL.len()
     }
 
     /// Removes the kinds for which `why_not` has a reason.
@@ -121,7 +130,13 @@ impl Sites {
     pub(crate) fn allow(&self, fault: &PlannedFault) -> bool {
         let hit = self.0.iter().filter(|site| site.is_hit_by(fault));
         let allowed = hit.filter(|site| site.kinds.contains(&fault.action.kind()));
-        allowed.count() == fault.machines.len()
+        allowed.count() == fault.machines.len() && !fault.from.iter().any(|it| self.keeps_links(it))
+    }
+
+    /// Returns whether a machine is exempt from network faults.
+    pub(crate) fn keeps_links(&self, machine: &str) -> bool {
+        self.machine(machine)
+            .is_some_and(|site| site.exemptions.contains(&Exemption::Network))
     }
 
     /// Returns why a kind can hit nothing, if that is so.

@@ -22,13 +22,15 @@ use mvm_lab_core::{
     operation::RecordedOperation,
     scenario::{Outcome, Run},
 };
+use mvm_topology::Exemption;
+use mvm_verdict::{Code, Evidence};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 pub(crate) use self::supervision::SupervisedService;
 use super::{Traffic, services::Services};
 use crate::{
-    faults::{Action, PlannedFault, Site, Sites, Victim, among},
+    faults::{Action, PlannedFault, Site, Sites, Victim, among, millis},
     spec::Spec,
 };
 
@@ -68,6 +70,8 @@ struct InjectorState {
     /// Machines whose clock is behind after a pause.
     paused: BTreeSet<String>,
     damaged: BTreeSet<String>,
+    /// Containers in which a fault may have destroyed files of test commands.
+    lost_files: BTreeSet<String>,
     /// Machines on which only the operator starts and stops anything.
     reserved: BTreeSet<String>,
     /// Machines whose known services are those of another version.
@@ -236,6 +240,18 @@ impl<'r> FaultInjector<'r> {
         if fault.action.damages() {
             state.damaged.extend(fault.machines.iter().cloned());
         }
+        for site in self.sites.machines().filter(|site| site.is_hit_by(fault)) {
+            let (name, kind) = (&site.machine, fault.action.kind());
+            if site.loses_command_files(kind) && state.lost_files.insert(name.clone()) {
+                let text = format!(
+                    "{kind} may have destroyed files of the test commands in {name}, so later \
+                     violations are unknown; to count them, name it with --servers"
+                );
+                let doubt = Evidence::new(Code::CommandFiles, text).on(name);
+                self.run
+                    .report(doubt.at(millis(self.run.recorder.elapsed())));
+            }
+        }
         if fault.action == Action::Pause {
             state.paused.extend(fault.machines.iter().cloned());
         }
@@ -248,7 +264,9 @@ impl<'r> FaultInjector<'r> {
         if fault.action == Action::Bridge {
             members.extend(others);
         }
-        if members.len() < self.run.machines().count() {
+        let mut exemptions = self.spec.faults.exempt.values();
+        let spares_links = exemptions.any(|it| it.contains(&Exemption::Network));
+        if spares_links || members.len() < self.run.machines().count() {
             faults = faults
                 .into_iter()
                 .flat_map(|fault| among(fault, &members))
@@ -261,6 +279,9 @@ impl<'r> FaultInjector<'r> {
             faults = pairs
                 .map(|(one, other)| NetworkFault::Cut { one, other }.into())
                 .collect();
+        }
+        if spares_links {
+            faults = Vec::from_iter(faults.iter().flat_map(|it| self.sites.by_link(it)));
         }
         faults.retain(|fault| match fault {
             Fault::Network {

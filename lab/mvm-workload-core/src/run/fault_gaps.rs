@@ -24,6 +24,12 @@ pub(super) fn discount_shared_data(run: &Run, spec: &Spec, origin: Origin, traff
 pub(super) fn find(faults: &FaultPhase<'_>) -> Vec<Evidence> {
     let mut gaps = faults.gaps.clone();
     gaps.extend(without_faults(faults));
+    let kinds = &faults.nemesis.shape.kinds;
+    let kills = |kind: &NemesisKind| *kind == NemesisKind::Kill || kind.reboots();
+    if faults.traffic.clients().is_none() && !kinds.is_empty() && !kinds.iter().any(kills) {
+        let text = "nothing was killed (--faults default,kill adds that)";
+        gaps.push(Evidence::new(Code::Note, text).about(text));
+    }
     for &kind in &faults.nemesis.shape.kinds {
         let operation = faults.spec.faults.declared.operation(kind);
         let targets = operation.and_then(|operation| operation.targets.as_deref());
@@ -62,9 +68,12 @@ fn without_faults(faults: &FaultPhase<'_>) -> Option<Evidence> {
         let text = format!("the run proves nothing: {why} before the first fault");
         return Some(Evidence::new(Code::MissingFault, text));
     }
-    // With `--faults none`, no kind was left out.
-    let reason = &faults.left_out.first()?.reason;
-    // By default, test commands get only faults of the network, and a single machine has none.
+    let reason = match faults.left_out.first() {
+        Some(omitted) => omitted.reason.as_str(),
+        // This is `--faults none`.
+        None if faults.spec.faults.kinds.subtracted.is_empty() => return None,
+        None => "all kinds are subtracted",
+    };
     let is_unasked = faults.traffic.clients().is_none()
         && faults.spec.request.faults.is_none()
         && faults.episode.is_none();

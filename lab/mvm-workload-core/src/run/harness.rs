@@ -66,7 +66,8 @@ impl Harness {
             reset_sdk_seeds(run).await;
             let found = Templates::find(run, named).await;
             let (templates, gaps) = found.inspect_err(|_| run.forget_formed(&inputs))?;
-            let spec = find_servers(run, spec, &templates).await?;
+            let (requested, mut spec) = (spec, find_servers(run, spec, &templates).await?);
+            spec.spare_command_files(requested, &templates.holders());
             Ok(Harness {
                 spec,
                 templates,

@@ -1,6 +1,9 @@
 //! The rules that only workloads of test commands have.
 
-use mvm_lab_core::fault::FaultChoice;
+use mvm_lab_core::fault::{
+    FaultChoice,
+    NemesisKind::{Cpu, ThreadPause},
+};
 use mvm_text::{listed, quoted};
 use mvm_topology::{CommandPrefix, TestCommand};
 
@@ -25,12 +28,18 @@ pub(super) fn check_names(named: &[TestCommand]) -> Result<(), SpecError> {
         .ok_or_else(|| SpecError::Commands(why.to_owned()))
 }
 
-/// Reduces the group `default` to the faults of the network, for which harnesses are written.
+/// Makes the group `default` the faults that harnesses are written for: those of the network and of
+/// scheduling.
 pub(super) fn narrow_default(choice: &mut FaultChoice) {
+    let has_group = choice.kinds.len() > choice.named.len();
     if !choice.starts_from_all() {
-        choice
-            .kinds
-            .retain(|kind| machines_needed(*kind) > 1 || choice.named.contains(kind));
+        choice.kinds.retain(|kind| {
+            machines_needed(*kind) > 1 || *kind == Cpu || choice.named.contains(kind)
+        });
+    }
+    if has_group && choice.mentioned().all(|kind| kind != ThreadPause) {
+        choice.kinds.push(ThreadPause);
+        choice.kinds.sort();
     }
 }
 
@@ -49,12 +58,15 @@ mod tests {
     }
 
     #[test]
-    fn the_default_faults_of_commands_are_those_of_the_network() {
+    fn the_default_faults_of_commands_are_those_of_the_network_and_of_scheduling() {
         for (keys, expected) in [
-            ("", "partition, one-way, delay, loss, slow-link"),
             (
-                "faults.kinds = ['default', '-loss', 'kill']",
-                "partition, one-way, delay, slow-link, kill",
+                "",
+                "partition, one-way, delay, loss, slow-link, cpu, thread-pause",
+            ),
+            (
+                "faults.kinds = ['default', '-loss', '-thread-pause', 'kill']",
+                "partition, one-way, delay, slow-link, kill, cpu",
             ),
             ("faults.kinds = ['hang']", "hang"),
         ] {
@@ -62,6 +74,29 @@ mod tests {
             let spec = spec.with_servers(vec!["db".to_owned()]).unwrap();
             assert_eq!(listed(&spec.sites.machine("db").unwrap().kinds), expected);
             assert!(spec.sites.machine("client").unwrap().kinds.is_empty());
+        }
+    }
+
+    #[test]
+    fn power_spares_the_files_of_commands_while_it_has_another_target() {
+        for (keys, holders, expected) in [
+            ("", "a", "b"),
+            ("faults.machines = 'all'", "a", "b"),
+            ("", "a b", "a?, b?"),
+            ("workload.servers = ['a', 'b']", "a", "a, b"),
+            ("faults.machines = ['a']", "a", "a"),
+        ] {
+            let text = format!(
+                "machines = {{ a.image = 'x:1', b.image = 'x:1' }}
+                workload.kind = 'commands'\nfaults.kinds = ['power']\n{keys}"
+            );
+            let topology = Topology::parse(&text, "t.toml".as_ref()).unwrap();
+            let requested = Spec::new(&topology, Request::default()).unwrap();
+            let mut spec = requested.with_servers(requested.machines.clone()).unwrap();
+            spec.spare_command_files(&requested, &holders.split(' ').map(String::from).collect());
+            let hit = spec.sites.machines().filter(|site| !site.kinds.is_empty());
+            let hit = hit.map(|site| site.name() + if site.has_command_files { "?" } else { "" });
+            assert_eq!(listed(hit), expected, "{keys}");
         }
     }
 

@@ -22,7 +22,7 @@ use mvm_suite::hunt::{Episode, HuntResult, HuntScope};
 use mvm_text::duration::show;
 use mvm_verdict::Verdict;
 use mvm_workload_core::{
-    hunt::{FAULT_STEP, Hunt},
+    hunt::{FAULT_STEP, Hunt, TARGETS_STEP},
     record::RECORD_FILE,
 };
 use parking_lot::Mutex;
@@ -287,12 +287,19 @@ fn is_over(result: &HuntResult) -> bool {
         || verdicts().any(|verdict| !matches!(verdict, Verdict::Passed | Verdict::Unknown))
 }
 
-/// Returns a listener that shows an episode's step as a status, and prints only new warnings.
+/// Returns a listener that shows an episode's step as a status, and prints new warnings and
+/// targets.
 fn progress(number: u64, printed: Arc<Mutex<BTreeSet<String>>>) -> Listener {
     let mut status = Some(Status::new(format_args!("episode {number}")));
+    let mut lists_targets = false;
     Box::new(move |stamped| match (&stamped.event, &status) {
         (Event::StepStarted { step }, Some(status)) => {
+            lists_targets = step == TARGETS_STEP;
             status.set(format_args!("episode {number}: {step}"))
+        }
+        (Event::StepEnded { .. }, _) => lists_targets = false,
+        (Event::Note { text }, _) if lists_targets && printed.lock().insert(text.clone()) => {
+            let _ = run::print_text(false, &format!("{text}\n"));
         }
         (Event::RunEnded { .. }, _) => status = None,
         (Event::Warning { text }, _) if printed.lock().insert(text.clone()) => {

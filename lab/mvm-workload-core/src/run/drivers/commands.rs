@@ -23,7 +23,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     commands::{CommandRunner, read_output_files},
-    hunt::Episode,
+    hunt::{Episode, TARGETS_STEP},
     nemesis::{CommandTraffic, FaultInjector, Nemesis, Traffic},
     run::{
         cluster::boots_slowly,
@@ -118,6 +118,19 @@ impl Driver for CommandDriver<'_> {
             let first = self.runner.get_or_init(runner).first(spec.section.setup);
             run.step("start the commands", self.unless_violated(first))
                 .await?;
+            // Other machines must keep the effects of the `first_` command without our help.
+            for name in templates.holders() {
+                run.machine(&name).flush_first_start().await?;
+            }
+            let shape = &faults.nemesis.shape;
+            if !shape.kinds.is_empty() {
+                let lines = [shape.sites.targets(&shape.kinds), shape.sites.caveats()].concat();
+                let print = async {
+                    lines.into_iter().for_each(|line| run.note(line));
+                    Ok(())
+                };
+                run.step(TARGETS_STEP, print).await?;
+            }
             let members = Members::find(run, spec, Vec::new()).await;
             self.is_driving.set(true);
             Ok(members)
