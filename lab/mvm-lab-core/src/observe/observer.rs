@@ -394,7 +394,7 @@ impl RunObserver {
                 failure.message += &format!("\n{doubt}");
             }
         }
-        failure.with_doubts(self.possible_volume_limits())
+        failure
     }
 
     /// Collects the last observations of steps that have ended well.
@@ -429,10 +429,7 @@ impl RunObserver {
         self.settle(self.recorder.elapsed());
         let mut all = self.recorder.properties().evidence();
         all.extend(self.machine_evidence());
-        let possible = self.possible_volume_limits();
-        all.into_iter()
-            .map(|it| it.with_doubts(possible.clone()))
-            .collect()
+        all
     }
 
     /// Returns the part of the evidence that ends with the machines.
@@ -481,13 +478,6 @@ impl RunObserver {
         let detector = self.detector.lock();
         let mut rules = detector.log.policy.rules.iter();
         rules.any(|it| it.level == Level::Deny && !it.is_of_workload && codes.contains(&it.code))
-    }
-
-    fn possible_volume_limits(&self) -> Vec<Evidence> {
-        self.machines
-            .iter()
-            .flat_map(|machine| machine.possible_volume_limits())
-            .collect()
     }
 
     fn report_unapplied_damage(&self) {
