@@ -13,6 +13,8 @@ pub struct ClusterFormation {
     /// The test's name, by which its old checkpoints are found.
     pub(crate) test: String,
     pub(crate) phase: Mutex<FormationPhase>,
+    /// The seed of the set-up that was demanded or restored.
+    pub(crate) seed: Mutex<Option<u64>>,
     /// The inputs of the checkpoint that this run has restored or taken, and the file that points
     /// to it.
     pub(crate) used: Mutex<Option<(String, PathBuf)>>,
@@ -45,6 +47,7 @@ impl ClusterFormation {
         ClusterFormation {
             test: test.to_owned(),
             phase: Mutex::new(FormationPhase::Unused),
+            seed: Mutex::default(),
             used: Mutex::default(),
         }
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use mvm_clock::Instant;
-use mvm_property::{Assertion, LineBuffer, Message, Properties, Property, Rules, Status};
+use mvm_property::{Assertion, Kind, LineBuffer, Message, Properties, Property, Rules, Status};
 use mvm_verdict::{Code, Evidence};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -65,10 +65,13 @@ impl PropertyLog {
     pub fn receive(&self, source: &str, message: &[u8]) {
         match Message::parse(message) {
             Ok(Message::Assertion(assertion)) => {
+                if assertion.condition.is_some() && assertion.kind != Kind::Reachable {
+                    self.change(|it| it.table.checked_after_setup |= it.table.setup_complete);
+                }
                 self.note_known_failure(source, &assertion);
                 self.add(source, assertion);
             }
-            Ok(Message::SetupComplete) => self.change(|state| state.table.setup_complete = true),
+            Ok(Message::SetupComplete) => self.complete_setup(),
             Ok(Message::StopFaults(duration)) => self.request_quiet(source, duration),
             Ok(Message::Ignored) => {}
             Err(_) if self.is_cut_off(source, message) => {
@@ -148,6 +151,11 @@ impl PropertyLog {
             violated.find(|property| property.name == name).cloned()
         })
         .await
+    }
+
+    /// Notes that the system is ready.
+    pub fn complete_setup(&self) {
+        self.change(|state| state.table.setup_complete = true);
     }
 
     /// Waits until a program has reported that the system is ready. Cancel safe.
@@ -321,6 +329,21 @@ impl PropertyLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_result_after_the_set_up_is_a_check_and_checkpoints_keep_it() {
+        let [log, restored] = [(); 2].map(|()| PropertyLog::new(Instant::now(), drop));
+        let checks = [true, false, true].map(|hit| {
+            let message = serde_json::json!({ "antithesis_assert": {
+                "assert_type": "always", "hit": hit, "condition": true, "message": "a",
+            }});
+            log.receive("n1", message.to_string().as_bytes());
+            log.complete_setup();
+            restored.restore(&log.snapshot());
+            restored.snapshot().checked_after_setup
+        });
+        assert_eq!(checks, [false, false, true]);
+    }
 
     #[test]
     fn each_violated_property_is_evidence_and_the_first_is_the_earliest() {

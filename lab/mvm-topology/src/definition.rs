@@ -42,6 +42,9 @@ pub struct Selection {
     pub memory_mib: Option<u32>,
     /// Sets [`Container::skips_flush`](crate::Container::skips_flush) of all containers.
     pub no_flush: bool,
+    /// Whether test commands start once the machines are ready, without `setup_complete`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_setup_complete: bool,
     /// Adds to the topology's rules for properties.
     #[serde(skip_serializing_if = "Rules::is_empty")]
     pub properties: Rules,

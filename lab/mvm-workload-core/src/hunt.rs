@@ -1,27 +1,29 @@
-//! A hunt: many short runs of one workload, the episodes, that share a schedule and add up their
+//! A hunt: many runs of one workload, the episodes, that share a schedule and add up their
 //! coverage.
 
+mod budget;
 mod episode;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
+use mvm_clock::derive_seed;
 use mvm_lab_core::fault::NemesisKind;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-pub use self::episode::Episode;
 use self::episode::MissingFaults;
+pub use self::{
+    budget::{Budget, EPISODE},
+    episode::Episode,
+};
 use crate::{
     coverage::{Coverage, OmittedFault},
     faults::{Failovers, Shape, Sites},
     load::Dequeues,
 };
 
-/// The default duration of an episode's faults: about one stretch of the planner.
-pub const EPISODE: Duration = Duration::from_secs(30);
 /// The name of the step in which a run injects its faults.
 pub const FAULT_STEP: &str = "inject faults";
 /// The name of the step whose notes list the targets of faults.
@@ -39,6 +41,7 @@ struct HuntState {
     /// Only an episode knows the machines' servers, and what its script asks for.
     sites: Option<Sites>,
     is_closing: bool,
+    budget: Budget,
     /// The number of episodes that were planned.
     episodes: u32,
     coverage: Coverage,
@@ -75,6 +78,11 @@ impl Hunt {
         }))
     }
 
+    /// Returns the hunt's time, which its caller keeps up to date. This locks the hunt.
+    pub fn budget(&self) -> MappedMutexGuard<'_, Budget> {
+        MutexGuard::map(self.0.lock(), |state| &mut state.budget)
+    }
+
     /// Returns the coverage of all episodes that have ended.
     pub fn coverage(&self) -> Coverage {
         self.0.lock().coverage.clone()
@@ -109,11 +117,16 @@ impl Hunt {
         let is_closing = state.is_closing && (has_operations || state.episodes.is_multiple_of(2));
         let only_adds =
             is_closing || !state.is_closing && state.episodes.is_multiple_of(ADDING_INTERVAL);
+        let part = state.episodes;
+        let random = derive_seed(state.seed, &format!("length {part}"));
+        let time = state.budget.length(part, random);
         state.episodes += 1;
         Episode {
             hunt_seed: state.seed,
-            part: state.episodes - 1,
-            dequeues: if only_adds {
+            part,
+            time,
+            // The drain after a long episode would take too long.
+            dequeues: if only_adds && time.is_none() {
                 Dequeues::Final
             } else {
                 Dequeues::Always

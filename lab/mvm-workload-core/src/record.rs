@@ -56,6 +56,9 @@ pub struct Record {
     /// The number that chose the template and the test commands, unless the seed did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<u64>,
+    /// The seed of the SDKs' random numbers during the set-up of test commands.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setup_seed: Option<u64>,
     /// The workload.
     pub kind: WorkloadKind,
     /// The name of the level that the history is checked for. Older records lack it.
@@ -196,6 +199,7 @@ impl Record {
             digests: BTreeMap::new(),
             seed,
             turn: spec.request.turn,
+            setup_seed: spec.request.setup_seed,
             kind: section.kind(),
             consistency: spec.settings().map(|settings| settings.level.to_string()),
             at_least_once: section.client().is_some_and(|client| client.at_least_once),
@@ -334,6 +338,7 @@ impl Record {
             time: Some(Duration::from_millis(self.time_ms)),
             clients: Some(self.clients),
             turn: self.turn,
+            setup_seed: self.setup_seed,
             dequeues: self.dequeues,
             // Another failure must not end the faults before the property is violated.
             keep_going: self.keep_going || self.property.is_some(),

@@ -53,6 +53,8 @@ pub struct Request {
     pub source: Source,
     /// The [turn](crate::record::Record::turn) of the episode that the run repeats.
     pub turn: Option<u64>,
+    /// The seed of the set-up of the run that is repeated.
+    pub setup_seed: Option<u64>,
     /// When the run that is repeated dequeued.
     pub dequeues: Option<Dequeues>,
     /// How the run that is repeated started its client program.
@@ -325,6 +327,12 @@ impl Spec {
     /// of a role take turns, so that one turn hits it. Damage and upgrades are not repeated.
     pub fn repeat(&self, faults: &[PlannedFault], rounds: &[Round]) -> Vec<PlannedFault> {
         repeat(faults, rounds, &self.sites)
+    }
+
+    /// Returns the time limit of the script or the Rust test that runs the workload.
+    pub(crate) fn script_timeout(&self) -> Option<Duration> {
+        (self.request.has_script || self.request.is_prepared)
+            .then_some(self.topology.script.timeout)
     }
 
     /// Returns the number of servers.

@@ -64,13 +64,16 @@ pub struct WorkloadArgs {
     /// Duration of the fault phase, 1s to 1d; waiting for the system does not count
     #[arg(long, value_name = "DURATION", value_parser = time)]
     pub time: Option<Duration>,
-    /// Runs short episodes with different seeds for this long after the first fault, or until one
+    /// Runs episodes with different seeds for this long after the first fault, or until one
     /// fails
     #[arg(long = "for", value_name = "DURATION", value_parser = super::lifetime)]
     pub hunt: Option<Duration>,
     /// Continues injecting faults after the first violation
     #[arg(long)]
     pub keep_going: bool,
+    /// Starts a harness once its containers are ready, without waiting for `setup_complete`
+    #[arg(long)]
+    pub no_setup_complete: bool,
 }
 
 impl WorkloadArgs {
@@ -125,6 +128,9 @@ impl WorkloadArgs {
         }
         if let Some(time) = self.time {
             words.extend(["--time".to_owned(), duration::show(time).to_string()]);
+        }
+        if self.no_setup_complete {
+            words.push("--no-setup-complete".to_owned());
         }
         if self.keep_going {
             words.push("--keep-going".to_owned());

@@ -67,6 +67,8 @@ pub(super) struct RunRecipe {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     turn: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    setup_seed: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     dequeues: Option<Dequeues>,
     cold: bool,
     pub(super) kernel: Option<PathBuf>,
@@ -91,6 +93,7 @@ impl RunRecipe {
                 Source::Seed | Source::Hunt(_) => None,
             },
             turn: request.turn,
+            setup_seed: request.setup_seed,
             dequeues: request.dequeues,
             cold: false,
             kernel: None,
@@ -124,6 +127,7 @@ impl RunRecipe {
             time: self.time,
             clients: self.clients,
             turn: self.turn,
+            setup_seed: self.setup_seed,
             dequeues: self.dequeues,
             keep_going: self.keep_going,
             until_property: self.until_property.clone(),

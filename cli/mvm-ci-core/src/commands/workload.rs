@@ -280,6 +280,7 @@ pub(super) fn request(flags: &WorkloadArgs, compose: &ComposeArgs) -> CommandRes
             user: flags.user.clone(),
             password: flags.password.clone(),
             database: flags.database.clone(),
+            no_setup_complete: flags.no_setup_complete,
             ..compose.selection()
         },
         kind: flags.workload,

@@ -56,6 +56,7 @@ fn nothing_of_a_killed_driver_runs_beside_the_last_command() {
         ]";
     project.write("topology.toml", topology);
     let ran = project.run("mvm-ci test .", 0);
+    assert!(ran.0.contains("eventually_alone, for up to 2h"));
     let name = "command eventually_alone completes";
     assert_eq!(ran.property(name)["status"], "passed");
     assert!(!ran.0.contains(name), "a single run names only failures");
@@ -101,10 +102,12 @@ services:
 
 #[test]
 fn a_harness_without_templates_needs_a_result() {
-    let project = container("sdk.jsonl", "", "");
+    let project = container("sdk.jsonl", "", "faults: {recovery: 4s}");
     project.run("mvm-ci test .", 0).has("--time or --for");
+    project.write("entrypoint", "exec sleep 999");
     project
-        .run("mvm-ci test . --time 1s", 3)
+        .run("mvm-ci test . --time 1s --no-setup-complete", 3)
+        .has("the entrypoints get 1s")
         .has("no program reported the result");
 }
 
@@ -133,7 +136,7 @@ fn a_misplaced_template_is_refused() {
 fn a_message_in_another_file_counts() {
     let script = r#"echo '{"antithesis_assert": {"message": "v", "assert_type": "always",' \
         '"hit": true, "condition": false}}' >check.jsonl"#;
-    let project = container("sdk.json", script, "");
+    let project = container("sdk.json", script, "faults: {recovery: 4s}");
     project
         .run("mvm-ci test . --time 1s", 1)
         .has(r#""v": false on one"#);
@@ -172,4 +175,17 @@ fn a_driver_that_shows_nothing_prevents_a_pass() {
     project(SERVER, "parallel_driver_stuck", "sleep 999")
         .run("mvm-ci test .", 3)
         .has("no driver completed");
+}
+
+#[test]
+fn a_hunt_kills_between_commands_to_reach_the_finally_command() {
+    let commands = "{name: parallel_driver_x, machine: one, run: sleep 1}, \
+                    {name: finally_x, machine: one, run: 'false'}";
+    let settings = format!("faults: {{every: 1s}}, workload: {{command: [{commands}]}}");
+    let project = container("sdk.jsonl", "", &settings);
+    for command in ["test . --faults kill --time 2s --for 2m --jobs 1", "replay"] {
+        project
+            .run(&format!("mvm-ci {command}"), 1)
+            .has("command finally_x exits with 0");
+    }
 }

@@ -130,6 +130,7 @@ fn to_released(flags: internal::WorkloadArgs) -> Option<WorkloadArgs> {
         faults,
         time,
         hunt: None,
+        no_setup_complete: false,
         keep_going,
     } = flags
     else {

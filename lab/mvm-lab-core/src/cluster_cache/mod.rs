@@ -10,10 +10,10 @@ mod key;
 mod store;
 
 use async_recursion::async_recursion as boxed;
-use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
+    checkpoint::attachment,
     formation::FormationPhase,
     scenario::{Outcome, Run},
 };
@@ -22,6 +22,20 @@ pub use self::store::{ClusterStore, uncacheable_reason};
 pub use crate::formation::{ClusterFormation, FormationRequest};
 
 impl Run {
+    /// Demands a cluster whose SDKs drew their random numbers from `seed` during the set-up. The
+    /// checkpoint of another one is then replaced. It must precede [`Run::restore_formed`].
+    pub fn demand_setup_seed(&self, seed: u64) {
+        *self.formed.seed.lock() = Some(seed);
+        for machine in self.machines() {
+            machine.set_setup_seed(Some(seed));
+        }
+    }
+
+    /// Returns the seed of the set-up, which may be that of an earlier run.
+    pub fn setup_seed(&self) -> u64 {
+        self.formed.seed.lock().unwrap_or(self.network().seed().0)
+    }
+
     /// Restores the cluster that an earlier run has formed. `inputs` is the workload's part of the
     /// key.
     ///
@@ -57,7 +71,10 @@ impl Run {
         match self.formed.take_phase() {
             FormationPhase::Forming { key, _turn } => {
                 let store = ClusterStore::with_key(self, None, key);
-                store.keep(self, inputs, Value::Null).await.map(drop)
+                store
+                    .keep(self, inputs, self.setup_seed().into())
+                    .await
+                    .map(drop)
             }
             FormationPhase::Delegated(session) => {
                 let call = |reply| FormationRequest::Keep(inputs.to_owned(), reply);
@@ -98,7 +115,10 @@ impl Run {
         }
         if let Some(checkpoint) = found {
             turn = None;
-            if store.restore(self, inputs, checkpoint).await {
+            let seed = attachment(&checkpoint).as_u64();
+            let fits = self.formed.seed.lock().is_none_or(|it| Some(it) == seed);
+            if fits && store.restore(self, inputs, checkpoint).await {
+                *self.formed.seed.lock() = seed;
                 self.note("the cluster was restored from a checkpoint; --cold forms it again");
                 return true;
             }

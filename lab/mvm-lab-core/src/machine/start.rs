@@ -402,6 +402,7 @@ impl Machine {
     /// past. A run that took a checkpoint then draws the same ones as a replay that restores it.
     #[boxed]
     pub async fn reset_sdk_seed(&self) {
+        self.set_setup_seed(None);
         // No earlier seed has had this count.
         self.state.lock().restores_and_starts = (u32::MAX.into(), 0);
         let seed = self.next_sdk_seed(StartMethod::Restored);
@@ -412,9 +413,14 @@ impl Machine {
         }
     }
 
+    pub(crate) fn set_setup_seed(&self, seed: Option<u64>) {
+        self.state.lock().setup_seed = seed;
+    }
+
     /// Returns the seed for the random numbers of SDKs.
     pub(crate) fn next_sdk_seed(&self, way: StartMethod) -> u64 {
         let seed = self.common.network.seed().latest().0;
+        let seed = self.state.lock().setup_seed.unwrap_or(seed);
         let (restores, starts) = &mut self.state.lock().restores_and_starts;
         if way == StartMethod::Restored {
             (*restores, *starts) = (*restores + 1, 0);

@@ -43,6 +43,8 @@ pub(super) struct RuntimeState {
     pub(super) is_disk_adapted: bool,
     /// The number of restores, and of starts since the last one.
     pub(super) restores_and_starts: (u64, u64),
+    /// Replaces the run's seed for SDKs until the set-up has ended.
+    pub(super) setup_seed: Option<u64>,
 }
 
 impl RuntimeState {
@@ -61,6 +63,7 @@ impl RuntimeState {
             has_had_pressure: false,
             is_disk_adapted: false,
             restores_and_starts: (0, 0),
+            setup_seed: None,
         }
     }
 

@@ -4,11 +4,13 @@
 
 mod catalog;
 mod execution;
+mod gate;
 mod output;
 mod runner;
 mod schedule;
 mod templates;
 
 pub(crate) use self::{
-    catalog::read_catalogs, output::read_output_files, runner::CommandRunner, templates::Templates,
+    catalog::read_catalogs, gate::CommandGate, output::read_output_files, runner::CommandRunner,
+    templates::Templates,
 };

@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 
 use super::{
     execution::{Executed, Executor},
+    gate::CommandGate,
     schedule::{Ending, Schedule, Start},
     templates::{Command, Templates},
 };
@@ -108,12 +109,15 @@ impl<'a> CommandRunner<'a> {
     }
 
     /// Runs drivers and `anytime_` commands. It must be polled until [`Self::finish`] returns.
-    pub(crate) async fn drive(&self) -> Infallible {
+    pub(crate) async fn drive(&self, gate: &CommandGate) -> Infallible {
         let mut running = FuturesUnordered::new();
         loop {
-            while let Some(start) = self.next(false) {
+            while !gate.is_closed.get()
+                && let Some(start) = self.next(false)
+            {
                 running.push(self.execute(start));
             }
+            gate.has_running.set(!running.is_empty());
             tokio::select! {
                 biased;
                 Some(()) = running.next() => {}
@@ -144,6 +148,11 @@ impl<'a> CommandRunner<'a> {
         self.state.lock().schedule.running().any(is_singleton)
     }
 
+    /// See [`Schedule::avoids_interruptions`].
+    pub(crate) fn avoids_interruptions(&self) -> bool {
+        self.state.lock().schedule.avoids_interruptions()
+    }
+
     pub(crate) fn has_commands(&self) -> bool {
         !self.commands.is_empty()
     }
@@ -159,10 +168,8 @@ impl<'a> CommandRunner<'a> {
     }
 
     /// Awaits or kills the running commands, and then runs an `eventually_` or `finally_` one.
-    pub(crate) async fn finish(&self, allowed: Duration) -> Outcome {
-        if self.commands.is_empty() {
-            return Ok(());
-        }
+    /// The former gets the time `eventually`, if that is longer.
+    pub(crate) async fn finish(&self, allowed: Duration, eventually: Duration) -> Outcome {
         self.await_running(allowed).await;
         self.executor.is_killing.set(true);
         let is_idle = |state: &RunnerState| state.schedule.running().next().is_none();
@@ -184,6 +191,11 @@ impl<'a> CommandRunner<'a> {
                 gaps.push(Evidence::new(Code::MissingOperation, text).about("finally_"));
             }
         }
+        let last = self.state.lock().schedule.alone();
+        let allowed = match last.map(|last| self.commands[last].prefix) {
+            Some(Eventually) => allowed.max(eventually),
+            _ => allowed,
+        };
         self.run_alone(allowed, "recovery in [faults]").await
     }
 
@@ -248,7 +260,8 @@ impl<'a> CommandRunner<'a> {
         let name = &self.commands[command].name;
         let limit = show(Duration::from_secs(allowed.as_secs())).to_string();
         let _status = Status::new(format!("waiting up to {limit} for {name}"));
-        self.run.note(format!("running {name}"));
+        self.run
+            .note(format!("running {name}, for up to {limit} (see {key})"));
         let attempts = async {
             while let Some(start) = self.next(true) {
                 self.execute(start).await;

@@ -240,6 +240,14 @@ impl Schedule {
             .or_else(|| among(&[Eventually]))
     }
 
+    /// Returns whether kills should spare commands, so that a `finally_` one can run. If no other
+    /// command can end a run, every second turn does so.
+    pub(super) fn avoids_interruptions(&self) -> bool {
+        self.last()
+            .is_some_and(|last| self.prefixes[last] == Finally)
+            && (self.prefixes.contains(&Eventually) || self.turn.is_multiple_of(2))
+    }
+
     /// Moves on to the last command. All others must have ended.
     pub(super) fn conclude(&mut self) {
         let last = self.last().filter(|_| self.has_driven);

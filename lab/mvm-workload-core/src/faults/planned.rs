@@ -41,6 +41,9 @@ pub struct PlannedFault {
     /// faults last through their recovery.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub until_restarted: bool,
+    /// Whether its burst waits for the running test commands, and none starts until it is over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub between_commands: bool,
     /// Stops the schedule's clock for this share of the time that its first steps took last time,
     /// or until they are done. At 1, it waits for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,6 +103,7 @@ impl PlannedFault {
             until_failover: false,
             failover_limit_ms: None,
             until_restarted: false,
+            between_commands: false,
             until_progress: None,
             while_down: false,
             again: Vec::new(),

@@ -25,6 +25,9 @@ pub struct Episode {
     pub(super) hunt_seed: u64,
     /// Its part of the hunt's schedule, from 0.
     pub(super) part: u32,
+    /// The duration of its faults, if it is longer than an ordinary episode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) time: Option<Duration>,
     /// A closing episode injects these instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) missing: Option<MissingFaults>,
@@ -53,6 +56,9 @@ impl Episode {
                 !missing.of_roles.contains(&(role.to_owned(), kind))
             });
             return schedule;
+        }
+        if let Some(time) = self.time {
+            return self.planner(shape).fill(time);
         }
         let first = self.part - self.part % PARTS_MAX;
         let seed = derive_seed(self.hunt_seed, &format!("schedule {first}"));

@@ -72,15 +72,16 @@ impl Nemesis<'_> {
 
 /// Returns whether the first burst of a schedule changes members or versions.
 pub(super) fn burst_reconfigures<'f>(schedule: impl IntoIterator<Item = &'f PlannedFault>) -> bool {
+    first_burst(schedule).any(|fault| fault.action.kind().reconfigures())
+}
+
+pub(super) fn first_burst<'f>(
+    schedule: impl IntoIterator<Item = &'f PlannedFault>,
+) -> impl Iterator<Item = &'f PlannedFault> {
     let mut end_ms: Option<u64> = None;
-    for fault in schedule {
-        if end_ms.is_some_and(|end_ms| fault.at_ms > end_ms) {
-            break;
-        }
-        if fault.action.kind().reconfigures() {
-            return true;
-        }
+    schedule.into_iter().take_while(move |fault| {
+        let overlaps = end_ms.is_none_or(|end_ms| fault.at_ms <= end_ms);
         end_ms = end_ms.max(Some(fault.end_ms()));
-    }
-    false
+        overlaps
+    })
 }

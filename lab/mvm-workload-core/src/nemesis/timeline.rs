@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::{
     FaultInjector, Origin, Traffic,
-    admission::burst_reconfigures,
+    admission::{burst_reconfigures, first_burst},
     injector::Injection,
     operator::{Operator, Procedure},
     position::{ScheduleClock, SchedulePosition},
@@ -182,9 +182,13 @@ impl<'a> Nemesis<'a> {
 
     /// Sets the next faults, whose times count from now. Clients work until `time` at least.
     pub(crate) fn set_schedule(&mut self, mut schedule: Vec<PlannedFault>, time: Duration) {
-        if let Traffic::Commands(_) = self.traffic {
+        if let Traffic::Commands(own) = self.traffic {
             let hold = self.section.failover.unwrap_or(self.shape.every);
             without_clients(&mut schedule, hold);
+            let gated = own.gated.lock();
+            for fault in schedule.iter_mut().filter(|it| it.action.ends_server()) {
+                fault.between_commands |= fault.machines.iter().any(|name| gated.contains(name));
+            }
         }
         schedule.sort_by_key(|fault| fault.at_ms);
         (self.queue, self.time_ms) = (schedule.into(), millis(time));
@@ -218,6 +222,9 @@ impl<'a> Nemesis<'a> {
             Ok(progress)
         };
         let ended = try_join(beginning, ending).await;
+        if let Traffic::Commands(own) = self.traffic {
+            own.gate.open();
+        }
         self.traffic.set_load(Load::Normal);
         if let Some(pool) = self.traffic.clients() {
             pool.follow(None);
@@ -310,7 +317,11 @@ impl<'a> Nemesis<'a> {
             }
         }
         if self.active.is_empty() {
-            match self.unless_stopped(self.await_progress(endings)).await {
+            let is_gated = first_burst(&self.queue).any(|fault| fault.between_commands);
+            match self
+                .unless_stopped(self.await_progress(endings, is_gated))
+                .await
+            {
                 Some(true) => self.worked_after = self.record.faults.len(),
                 Some(false) => return Ok(Some(ScheduleOutcome::Stalled)),
                 None => return Ok(Some(ScheduleOutcome::Stopped)),

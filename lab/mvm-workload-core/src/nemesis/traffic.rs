@@ -7,6 +7,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::QuietPeriods;
 use crate::{
+    commands::CommandGate,
     coverage::Coverage,
     load::Load,
     pool::{ClientPool, PoolState},
@@ -26,6 +27,9 @@ pub(crate) struct CommandTraffic {
     /// The reason why further faults would test nothing.
     pub(crate) early_end: Watched<Option<&'static str>>,
     pub(crate) quiet: QuietPeriods,
+    pub(crate) gate: CommandGate,
+    /// The machines that new schedules kill only between commands.
+    pub(crate) gated: Mutex<BTreeSet<String>>,
     coverage: Mutex<Coverage>,
     disturbed: Mutex<Vec<String>>,
     absent: Mutex<BTreeSet<String>>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_lab_core::{fault::NemesisKind, scenario::Outcome};
 
-use super::{Nemesis, position::ScheduleClock, timeline::EndingQueue};
+use super::{Nemesis, Traffic, position::ScheduleClock, timeline::EndingQueue};
 use crate::{
     faults::{Action, Failovers, FaultLayer, PlannedFault, Target, millis},
     load::Load,
@@ -26,14 +26,23 @@ const STANDSTILL_MIN: (Duration, u32) = (Duration::from_millis(500), 20);
 
 impl Nemesis<'_> {
     /// Waits for a successful change after the last fault, for some work, and for the leader. A
-    /// fault on a system that does nothing tests nothing.
-    pub(super) async fn await_progress(&self, endings: &EndingQueue<'_>) -> bool {
-        let Some(pool) = self.traffic.clients() else {
-            // One command may run for the whole time, so the system gets a fixed rest.
-            self.publish_position(ScheduleClock::WaitsFor("the system to recover"));
-            endings.all_free().await;
-            sleep(self.section.every * (2 * self.fifths_of_work()).min(5) / 5).await;
-            return true;
+    /// fault on a system that does nothing tests nothing. A burst that `is_gated` also waits for
+    /// the running test commands.
+    pub(super) async fn await_progress(&self, endings: &EndingQueue<'_>, is_gated: bool) -> bool {
+        let pool = match self.traffic {
+            Traffic::Clients(pool) => pool,
+            Traffic::Commands(own) => {
+                // One command may run for the whole time, so the system gets a fixed rest.
+                self.publish_position(ScheduleClock::WaitsFor("the system to recover"));
+                endings.all_free().await;
+                own.gate.open();
+                sleep(self.section.every * (2 * self.fifths_of_work()).min(5) / 5).await;
+                if is_gated {
+                    self.publish_position(ScheduleClock::WaitsFor("the running commands"));
+                    own.gate.close().await;
+                }
+                return true;
+            }
         };
         self.publish_position(ScheduleClock::WaitsFor("the system to make progress"));
         let since = self.last_end;

@@ -9,13 +9,14 @@ use mvm_lab_core::{
     fault::NemesisKind,
     scenario::{Outcome, Run},
 };
+use mvm_text::duration::show;
 use mvm_verdict::{Code, Evidence, Scope};
 
 use super::{cluster::boots_slowly, recovery::Recovery, status::with_status};
 use crate::{
     branch::{self, ChangeReader, FORMED, FaultChange},
     coverage::OmittedFault,
-    faults::{PlannedFault, Planner, SearchRound, split_off_reboots},
+    faults::{PlannedFault, Planner, SearchRound, millis, split_off_reboots},
     hunt::Episode,
     nemesis::{CommandTraffic, FaultInjector, Nemesis, Operator, Origin, ScheduleOutcome, Traffic},
     record::Record,
@@ -100,6 +101,7 @@ impl<'a> FaultPhase<'a> {
         }
         if let Source::Hunt(hunt) = &self.spec.request.source {
             hunt.expect(&self.nemesis.shape, &self.left_out);
+            hunt.budget().timeout = self.spec.script_timeout();
             if !mvm_clock::is_simulated() {
                 self.episode = Some(hunt.episode_for(self.run.folder.path()));
             }
@@ -107,6 +109,13 @@ impl<'a> FaultPhase<'a> {
         if let Some(episode) = &self.episode {
             self.run.set_scope(Scope::Part);
             self.nemesis.failovers = episode.failovers;
+            if let Some(time) = episode.time {
+                self.nemesis.record.time_ms = millis(time);
+                let time = show(time);
+                self.run.note(format!(
+                    "this episode has {time} of faults; --time fixes the length"
+                ));
+            }
             if self.nemesis.origin == Origin::Seed {
                 self.nemesis.origin = Origin::Episode;
             }
@@ -158,7 +167,15 @@ impl<'a> FaultPhase<'a> {
         }
         self.conclude_coverage();
         self.note_lost_time(began.elapsed());
+        if let (Source::Hunt(hunt), Some(_)) = (&spec.request.source, self.early_end) {
+            hunt.budget().note_early_end(self.length());
+        }
         Ok(())
+    }
+
+    fn length(&self) -> Duration {
+        let own = self.episode.as_ref().and_then(|episode| episode.time);
+        own.unwrap_or(self.spec.section.time)
     }
 
     async fn remove_spares(&mut self) -> Outcome {
@@ -188,7 +205,7 @@ impl<'a> FaultPhase<'a> {
     ) -> Outcome {
         self.expect(&schedule);
         if schedule.is_empty() {
-            return self.follow(schedule, self.spec.section.time).await;
+            return self.follow(schedule, self.length()).await;
         }
         let [cheap, slow] = if self.nemesis.shape.boots_slowly {
             split_off_reboots(schedule)
@@ -323,7 +340,7 @@ impl<'a> FaultPhase<'a> {
     async fn keep_quiet(&mut self, commands: &CommandTraffic, resumed: Instant) -> Outcome {
         self.run.note("a quiet period begins");
         self.recovery.heal_and_wait(self.nemesis.failovers).await?;
-        let budget = QUIET_BUDGET_MIN.max(2 * self.spec.section.time);
+        let budget = QUIET_BUDGET_MIN.max(2 * self.length());
         let granted = commands.quiet.grant(resumed, budget);
         let text = || "waiting for the end of a quiet period".to_owned();
         let has_ended = tokio::select! {

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     commands::{Templates, read_catalogs, read_output_files},
-    spec::Spec,
+    spec::{Source, Spec},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -41,12 +41,25 @@ pub(super) struct Harness {
     pub(super) gaps: Vec<Evidence>,
     /// The time that the set-up took on this host.
     pub(super) first_start: Duration,
+    /// The seed that a replay needs for the same set-up.
+    pub(super) setup_seed: Option<u64>,
 }
 
 impl Harness {
     #[boxed]
     pub(super) async fn start(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Harness> {
         let (inputs, is_cached) = (inputs::of(spec), !spec.request.is_prepared);
+        // Scripts start machines themselves, and deterministic runs form their own clusters.
+        let is_shared = is_cached && !spec.request.has_script && !mvm_clock::is_simulated();
+        if let Some(seed) = spec.request.setup_seed {
+            run.demand_setup_seed(seed);
+        } else if let Source::Hunt(hunt) = &spec.request.source
+            && is_shared
+            && hunt.budget().renews_cluster(recall_first_start(spec))
+        {
+            run.note("this episode forms a new cluster, so that the set-up varies");
+            run.demand_setup_seed(run.network().seed().0);
+        }
         // Outside of any step: if a script must start again, this future is dropped here.
         let is_restored = is_cached && run.restore_formed(&inputs).await?;
         let started = async {
@@ -69,6 +82,10 @@ impl Harness {
             let (requested, mut spec) = (spec, find_servers(run, spec, &templates).await?);
             spec.spare_command_files(requested, &templates.holders());
             Ok(Harness {
+                setup_seed: spec
+                    .request
+                    .setup_seed
+                    .or(is_shared.then(|| run.setup_seed())),
                 spec,
                 templates,
                 gaps,
@@ -84,20 +101,23 @@ impl Harness {
 #[boxed]
 async fn set_up(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Duration> {
     let (began, allowed) = (Instant::now(), spec.section.setup);
-    if named.is_empty() {
+    if spec.request.selection.no_setup_complete {
+        until_ready(run).await?;
+        run.properties().complete_setup();
+    } else if named.is_empty() {
         run.observer().report_crashes();
     }
     try_join_all(run.lab.routers().map(|router| ports::start_if_off(router))).await?;
     try_join_all(run.machines().map(|machine| ports::start_if_off(machine))).await?;
     if named.is_empty() {
-        let what = || "a program to report setup_complete".to_owned();
+        let what = || "a program to report setup_complete (see --no-setup-complete)".to_owned();
         let reported = timeout(allowed, until_setup_complete(run));
         let Ok(ended) = with_wait_status(run, allowed, what, reported).await else {
             let allowed = show(allowed);
             return Err(Failure::new(
                 Code::NotReady,
                 format!(
-                    "no program reported setup_complete within {allowed}; an entrypoint or a service must, because no test command starts before it. If it is only slow, raise setup in [workload]"
+                    "no program reported setup_complete within {allowed}; an entrypoint or a service must, because no test command starts before it. If it is only slow, raise setup in [workload]; if none ever does, pass --no-setup-complete"
                 ),
             ));
         };

@@ -21,7 +21,8 @@ pub(super) fn of(spec: &Spec) -> String {
     let section = match &spec.section.driver {
         Driver::Clients(section) => section,
         Driver::Commands(named) => {
-            return serde_json::json!([spec.section.kind(), named.is_empty(), forbidden_logs])
+            let awaits_report = named.is_empty() && !spec.request.selection.no_setup_complete;
+            return serde_json::json!([spec.section.kind(), awaits_report, forbidden_logs])
                 .to_string();
         }
     };

@@ -22,8 +22,8 @@ use mvm_suite::hunt::{Episode, HuntResult, HuntScope};
 use mvm_text::duration::show;
 use mvm_verdict::Verdict;
 use mvm_workload_core::{
-    hunt::{FAULT_STEP, Hunt, TARGETS_STEP},
-    record::RECORD_FILE,
+    hunt::{Budget, EPISODE, FAULT_STEP, Hunt, TARGETS_STEP},
+    record::{RECORD_FILE, Record},
 };
 use parking_lot::Mutex;
 
@@ -129,12 +129,14 @@ impl<'a> Episodes<'a> {
             "running episodes for {} from the first fault",
             show(allowed)
         ));
+        *hunt.budget() = Budget::new(allowed);
         let mut result = HuntResult::new(self.test.scenario.topology.policy());
         let (mut running, mut repeated) = (FuturesUnordered::new(), BTreeSet::new());
         let (mut started, mut late, mut first_error) = (0, 0, None);
         loop {
             while first_error.is_none() && running.len() < self.wanted_jobs(&result) {
                 let spent = self.first_fault.get().unwrap_or(&began).elapsed();
+                hunt.budget().spent = spent;
                 if started > 0 && spent >= allowed {
                     if !running.is_empty() || late == EXTRA_EPISODES_MAX || !result.needs_closing()
                     {
@@ -205,6 +207,10 @@ impl<'a> Episodes<'a> {
         options
             .listeners
             .push(note_first_fault(Arc::clone(&self.first_fault)));
+        let faults_took = Arc::default();
+        options
+            .listeners
+            .push(time_faults(Arc::clone(&faults_took)));
         let (is_spoiled, report) = if let Some(branches) = &self.branches {
             branches
                 .episode(suite, test, &setup.hunt, number, options)
@@ -214,12 +220,27 @@ impl<'a> Episodes<'a> {
             let report = test.run(options).await?;
             (report.conclusion.is_spoiled(), report)
         };
+        if self.varies_lengths()
+            && let (Some(took), Ok(record)) = (faults_took.get(), Record::read(&report.folder))
+        {
+            setup
+                .hunt
+                .budget()
+                .observe(Duration::from_millis(record.time_ms), *took);
+        }
         Ok(Attempt {
             number,
             took: began.elapsed(),
             report,
             is_spoiled,
         })
+    }
+
+    /// `--time` fixes the length of episodes, and so does a topology that shortens them.
+    fn varies_lengths(&self) -> bool {
+        let section = self.test.scenario.topology.workload.as_ref();
+        self.suite.arguments.workload.time.is_none()
+            && section.is_some_and(|section| section.time >= EPISODE)
     }
 
     fn label(&self, number: u64) -> String {
@@ -315,6 +336,18 @@ fn note_first_fault(first_fault: Arc<OnceLock<Instant>>) -> Listener {
         if matches!(&stamped.event, Event::StepStarted { step } if step == FAULT_STEP) {
             first_fault.get_or_init(Instant::now);
         }
+    })
+}
+
+/// Returns a listener that sets `took` to the duration of an episode's faults on the host.
+fn time_faults(took: Arc<OnceLock<Duration>>) -> Listener {
+    let mut began: Option<Instant> = None;
+    Box::new(move |stamped| match (&stamped.event, began) {
+        (Event::StepStarted { step }, _) if step == FAULT_STEP => began = Some(Instant::now()),
+        (Event::StepEnded { step, .. }, Some(began)) if step == FAULT_STEP => {
+            took.get_or_init(|| began.elapsed());
+        }
+        _ => {}
     })
 }
 

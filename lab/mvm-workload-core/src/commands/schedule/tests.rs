@@ -176,3 +176,18 @@ fn choices_of_the_same_size_meet_in_all_combinations() {
     let pair = |turn| [1, 3].map(|purpose| rotate(&[0, 1], turn, purpose));
     assert_eq!(BTreeSet::from_iter((0..100).map(pair)).len(), 4);
 }
+
+#[test]
+fn half_of_the_turns_avoid_interruptions_for_a_finally_command() {
+    for (last, expected) in [
+        (&[Finally][..], 6),
+        (&[Finally, Eventually], 6),
+        (&[Eventually], 0),
+    ] {
+        let schedules = (0..12).map(|turn| Schedule::new(last.to_vec(), turn, 0, 1));
+        assert_eq!(
+            schedules.filter(Schedule::avoids_interruptions).count(),
+            expected
+        );
+    }
+}

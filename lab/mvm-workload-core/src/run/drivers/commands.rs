@@ -11,12 +11,12 @@ use futures_util::{
     future::{BoxFuture, join},
 };
 use mvm_check_core::checkers::Validity;
-use mvm_clock::Watched;
+use mvm_clock::{Watched, sleep};
 use mvm_lab_core::{
     observe::default_properties,
     scenario::{Outcome, Run},
 };
-use mvm_text::counted;
+use mvm_text::{counted, duration::show};
 use mvm_topology::TestCommand;
 use mvm_verdict::{Code, Evidence};
 use serde_json::{Value as Json, json};
@@ -24,7 +24,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     commands::{CommandRunner, read_output_files},
     hunt::{Episode, TARGETS_STEP},
-    nemesis::{CommandTraffic, FaultInjector, Nemesis, Traffic},
+    nemesis::{CommandTraffic, FaultInjector, Nemesis, Origin, Traffic},
     run::{
         cluster::boots_slowly,
         fault_phase::FaultPhase,
@@ -42,6 +42,9 @@ use crate::{
 
 /// The least time for the commands after the faults, which retry until the system has recovered.
 const FINISH_TIMEOUT_MIN: Duration = Duration::from_secs(300);
+/// An `eventually_` command gets this multiple of the time for a recovery: two hours by default.
+/// Some retry for an hour before they assert.
+const EVENTUALLY_FACTOR: u32 = 60;
 /// Faults are extended for at most this long to let a first driver complete.
 const SLOW_DRIVER: Duration = Duration::from_secs(180);
 
@@ -98,7 +101,9 @@ impl Driver for CommandDriver<'_> {
                 let early_end = &self.shared.early_end;
                 early_end.modify(|why| _ = why.get_or_insert("the singleton driver ended"));
             };
-            match join(note_end, self.runner().drive()).await.1 {}
+            match join(note_end, self.runner().drive(&self.shared.gate))
+                .await
+                .1 {}
         })
     }
 
@@ -113,6 +118,7 @@ impl Driver for CommandDriver<'_> {
             faults.pass_formed().await?;
             let record = &mut faults.nemesis.record;
             record.turn = record.turn.or(faults.episode.as_ref().map(Episode::turn));
+            record.setup_seed = self.harness.setup_seed;
             let (turn, seed) = (record.turn.unwrap_or(record.seed), record.seed);
             let runner = || CommandRunner::new(run, templates, turn, seed, spec.clients);
             let first = self.runner.get_or_init(runner).first(spec.section.setup);
@@ -132,6 +138,9 @@ impl Driver for CommandDriver<'_> {
                 run.step(TARGETS_STEP, print).await?;
             }
             let members = Members::find(run, spec, Vec::new()).await;
+            if faults.episode.is_some() && self.runner().avoids_interruptions() {
+                *self.shared.gated.lock() = templates.holders();
+            }
             self.is_driving.set(true);
             Ok(members)
         })
@@ -157,9 +166,26 @@ impl Driver for CommandDriver<'_> {
     }
 
     fn finish<'s>(&'s self, recovery: &'s Recovery<'_>, _: &'s Outcome) -> BoxFuture<'s, Outcome> {
-        let finished = self
-            .runner()
-            .finish(FINISH_TIMEOUT_MIN.max(recovery.allowed));
+        let faults = &self.harness.spec.faults;
+        let finished = async move {
+            if self.runner().has_commands() {
+                // A script's timeout would fail the run.
+                let most = self.requested.script_timeout().unwrap_or(Duration::MAX) / 4;
+                let eventually = most.min(faults.recovery * EVENTUALLY_FACTOR);
+                let allowed = FINISH_TIMEOUT_MIN.max(recovery.allowed);
+                return self.runner().finish(allowed, eventually).await;
+            }
+            if !faults.kinds.kinds.is_empty() {
+                // Their checks may need a healthy system, and nothing shows when they are done.
+                let time = faults.recovery / 4;
+                self.run.note(format!(
+                    "the entrypoints get {}, a quarter of recovery in [faults]",
+                    show(time)
+                ));
+                sleep(time).await;
+            }
+            Ok(())
+        };
         Box::pin(
             self.run
                 .step("finish the commands", self.unless_violated(finished)),
@@ -202,7 +228,7 @@ impl Driver for CommandDriver<'_> {
                 .iter()
                 .cloned()
                 .chain(self.runner().gaps());
-            gaps.chain(self.lack_of_results())
+            gaps.chain(self.lack_of_results(nemesis.origin))
                 .for_each(|gap| self.run.report(gap));
         }
         Box::pin(std::future::ready(Summary {
@@ -233,15 +259,24 @@ impl<'a> CommandDriver<'a> {
         }
     }
 
-    fn lack_of_results(&self) -> Option<Evidence> {
+    fn lack_of_results(&self, origin: Origin) -> Option<Evidence> {
         let runner = self.runner();
-        if !runner.has_commands() && !self.has_program_result(Duration::ZERO) {
+        // SDKs report only the first result, which may have come just before the checkpoint.
+        let has_checked = self.run.properties().snapshot().checked_after_setup;
+        if !runner.has_commands() && !has_checked && !self.has_new_result() {
             let text = "the run proves nothing: there are no test commands, and no program \
-                        reported the result of an assertion; if that takes longer, raise --time";
-            Some(Evidence::new(Code::NothingTested, text))
+                        reported the result of an assertion after the set-up; if that takes \
+                        longer, raise --time";
+            Some(match origin {
+                // A longer episode may close this gap.
+                Origin::Episode => Evidence::new(Code::MissingOperation, text).about("assertion"),
+                Origin::Seed | Origin::Replay | Origin::Change => {
+                    Evidence::new(Code::NothingTested, text)
+                }
+            })
         } else if !runner.lacks_completion() {
             None
-        } else if runner.has_last() || self.has_program_result(self.began) {
+        } else if runner.has_last() || self.has_new_result() {
             Some(Evidence::new(Code::PartialCoverage, "no driver completed").about("driver"))
         } else {
             let text = "the run proves nothing: no driver completed, and no program reported a \
@@ -250,15 +285,15 @@ impl<'a> CommandDriver<'a> {
         }
     }
 
-    /// Returns whether a property other than a default one has had a first result `since` then.
-    fn has_program_result(&self, since: Duration) -> bool {
+    /// Returns whether a property other than a default one had a first result after the set-up.
+    fn has_new_result(&self) -> bool {
         let (run, runner) = (self.run, self.runner());
         let roles = run.machines().map(|machine| machine.member().config.role());
         let defaults = roles.flat_map(default_properties).map(|own| own.name);
         let defaults = Vec::from_iter(defaults.chain(runner.default_properties()));
         run.properties().snapshot().iter().any(|property| {
             let mut results = property.first_true.iter().chain(&property.first_false);
-            results.any(|result| Duration::from_millis(result.at_ms) >= since)
+            results.any(|result| Duration::from_millis(result.at_ms) >= self.began)
                 && !defaults.contains(&property.name)
         })
     }
