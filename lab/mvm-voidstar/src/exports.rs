@@ -1,13 +1,16 @@
-//! The functions that SDKs look up.
+//! The functions that SDKs look up for messages and random numbers. `edges` has the others.
 
 use core::{
     ffi::CStr,
     mem::MaybeUninit,
     ptr, slice,
-    sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering::Relaxed},
 };
 
-use crate::system::{self, File};
+use crate::{
+    pauses::mix,
+    system::{self, File},
+};
 
 /// The paths in a container machine, and in any other.
 const MESSAGES: [&CStr; 2] = [
@@ -60,53 +63,60 @@ fn send(message: &[u8]) -> Option<()> {
     }
 }
 
-/// Messages are not buffered.
 #[unsafe(no_mangle)]
-extern "C" fn fuzz_flush() {}
+unsafe extern "C" fn fuzz_json_data_unfilterable(message: *const u8, length: usize) {
+    // SAFETY: the contract is the same.
+    unsafe { fuzz_json_data(message, length) }
+}
+
+/// Defines functions that do nothing. The calling conventions let them ignore any arguments.
+macro_rules! ignored {
+    ($($name:ident)*) => {$(
+        #[unsafe(no_mangle)]
+        extern "C" fn $name() {}
+    )*};
+}
+
+// Messages are not buffered, and the other output has no assertions.
+ignored! {
+    fuzz_flush fuzz_set_source_name fuzz_info_message fuzz_info_data fuzz_error_message
+    fuzz_error_data fuzz_png fuzz_bytes fuzz_kv32_pairs __sanitizer_cov_pcs_init
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn fuzz_exit(code: i32) {
+    system::exit(code as u8);
+}
 
 /// Advances SplitMix64, whose state all processes of the machine share.
 #[unsafe(no_mangle)]
 extern "C" fn fuzz_get_random() -> u64 {
-    let Some(state) = random_state() else {
-        return system::random();
-    };
-    let number = state.fetch_add(GOLDEN_RATIO, Relaxed);
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
-}
-
-fn random_state() -> Option<&'static AtomicU64> {
-    static MAPPED: AtomicPtr<AtomicU64> = AtomicPtr::new(ptr::null_mut());
-    if MAPPED.load(Relaxed).is_null() {
-        // Threads that race here map the same page.
-        MAPPED.store(RANDOM.into_iter().find_map(File::open)?.map()?, Relaxed);
-    }
+    static STATE: AtomicPtr<AtomicU64> = AtomicPtr::new(ptr::null_mut());
+    system::map_once(&STATE, RANDOM);
     // SAFETY: the page is never unmapped.
-    unsafe { MAPPED.load(Relaxed).as_ref() }
-}
-
-/// Returns the offset of a module's edges.
-#[unsafe(no_mangle)]
-extern "C" fn init_coverage_module(edges: usize, _symbols: *const u8) -> usize {
-    static EDGES: AtomicUsize = AtomicUsize::new(0);
-    EDGES.fetch_add(edges, Relaxed)
-}
-
-/// Returns whether to report the edge again. The lab collects no coverage.
-#[unsafe(no_mangle)]
-extern "C" fn notify_coverage(_edge: usize) -> bool {
-    false
+    match unsafe { STATE.load(Relaxed).as_ref() } {
+        Some(state) => mix(state.fetch_add(GOLDEN_RATIO, Relaxed)),
+        None => system::random(),
+    }
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn __sanitizer_cov_trace_pc_guard_init(_start: *mut u32, _stop: *mut u32) {}
+extern "C" fn fuzz_getchar() -> i32 {
+    (fuzz_get_random() as u8).into()
+}
 
 #[unsafe(no_mangle)]
-extern "C" fn __sanitizer_cov_trace_pc_guard(_guard: *mut u32) {}
+extern "C" fn fuzz_coin_flip() -> bool {
+    fuzz_get_random() & 1 == 1
+}
 
+/// Fills `buffer`, which must have room for `size` bytes.
 #[unsafe(no_mangle)]
-extern "C" fn __sanitizer_cov_trace_pc_guard_internal(_guard: *mut u32, _edge: u64) {}
+unsafe extern "C" fn fuzz_getblob(buffer: *mut u8, size: usize) -> usize {
+    // SAFETY: the caller guarantees it.
+    (0..size).for_each(|place| unsafe { buffer.add(place).write(fuzz_get_random() as u8) });
+    size
+}
 
 /// A library without `std` must have one, although no code here can panic.
 #[cfg(not(test))]

@@ -1,4 +1,4 @@
-//! `libvoidstar.so`, which Antithesis SDKs load to send messages and to get random numbers.
+//! `libvoidstar.so`, which Antithesis SDKs load for messages, random numbers and thread pauses.
 //!
 //! It imports no symbol, so it loads with any C library. It keeps no descriptor and takes no lock,
 //! so programs may fork and close descriptors at any time. The build script of `mvm-machine-core`
@@ -10,7 +10,12 @@
 
 #[cfg(feature = "preload")]
 #[allow(unsafe_code, reason = "it implements a C interface")]
+mod edges;
+#[cfg(feature = "preload")]
+#[allow(unsafe_code, reason = "it implements a C interface")]
 mod exports;
+#[cfg(feature = "preload")]
+mod pauses;
 #[cfg(feature = "preload")]
 #[allow(unsafe_code, reason = "it makes system calls without a C library")]
 mod system;

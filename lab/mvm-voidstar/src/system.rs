@@ -1,13 +1,22 @@
 //! Linux's system calls on x86-64 and AArch64. They leave the program's `errno` unchanged.
 
-use core::{arch::asm, ffi::CStr, ptr, sync::atomic::AtomicU64};
+use core::{
+    arch::asm,
+    ffi::CStr,
+    ptr,
+    sync::atomic::{AtomicPtr, Ordering::Relaxed},
+};
 
 const OPENAT: usize = number(257, 56);
 const CLOSE: usize = number(3, 57);
 const WRITE: usize = number(1, 64);
 const MMAP: usize = number(9, 222);
 const GETRANDOM: usize = number(318, 278);
+const NANOSLEEP: usize = number(35, 101);
+const CLOCK_GETTIME: usize = number(228, 113);
+const EXIT_GROUP: usize = number(231, 94);
 
+const CLOCK_MONOTONIC: usize = 1;
 const EINTR: isize = 4;
 const STDERR: usize = 2;
 const O_RDWR_CLOEXEC: usize = 0o2_000_002;
@@ -30,13 +39,6 @@ impl File {
         }
         Some(())
     }
-
-    /// Maps the file's first eight bytes, shared with other processes.
-    pub(crate) fn map(&self) -> Option<*mut AtomicU64> {
-        // SAFETY: the kernel chooses an unused address.
-        let address = unsafe { retry(MMAP, [0, 8, PROT_READ_WRITE, MAP_SHARED, self.0]) };
-        address.map(ptr::with_exposed_provenance_mut)
-    }
 }
 
 impl Drop for File {
@@ -44,6 +46,41 @@ impl Drop for File {
         // SAFETY: the descriptor is ours.
         unsafe { call(CLOSE, [self.0, 0, 0, 0, 0]) };
     }
+}
+
+/// Points a null `place` at the first of `paths` that opens, shared with other processes. Threads
+/// that race here map the same pages.
+pub(crate) fn map_once<T>(place: &AtomicPtr<T>, paths: [&CStr; 2]) {
+    if place.load(Relaxed).is_null()
+        && let Some(file) = paths.into_iter().find_map(File::open)
+    {
+        let arguments = [0, size_of::<T>(), PROT_READ_WRITE, MAP_SHARED, file.0];
+        // SAFETY: the kernel chooses an unused address.
+        if let Some(address) = unsafe { retry(MMAP, arguments) } {
+            place.store(ptr::with_exposed_provenance_mut(address), Relaxed);
+        }
+    }
+}
+
+/// Returns the monotonic clock in nanoseconds.
+pub(crate) fn now() -> Option<u64> {
+    let mut time = [0_u64; 2];
+    let arguments = [CLOCK_MONOTONIC, &raw mut time as usize, 0, 0, 0];
+    // SAFETY: the kernel writes two words.
+    unsafe { retry(CLOCK_GETTIME, arguments) }?;
+    Some(time[0] * 1_000_000_000 + time[1])
+}
+
+/// Sleeps for less than a second, or until a signal.
+pub(crate) fn sleep(nanoseconds: u64) {
+    let time = [0, nanoseconds];
+    // SAFETY: the kernel reads two words.
+    unsafe { call(NANOSLEEP, [&raw const time as usize, 0, 0, 0, 0]) };
+}
+
+pub(crate) fn exit(code: u8) {
+    // SAFETY: it takes no pointer.
+    unsafe { call(EXIT_GROUP, [code.into(), 0, 0, 0, 0]) };
 }
 
 pub(crate) fn warn(line: &[u8]) {
