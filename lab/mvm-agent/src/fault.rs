@@ -69,6 +69,26 @@ pub enum Order {
     Core(String, i32, usize),
     /// Adds the program and its libraries to the named directory of a crash.
     CompleteCore(String),
+    /// Changes the state of thread pauses, and answers with their number.
+    PauseThreads(ThreadPauses),
+}
+
+/// The state of thread pauses in a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ThreadPauses {
+    /// None will come, so programs need not report their edges.
+    Never,
+    /// They may come later.
+    Off,
+    /// Threads pause.
+    On {
+        /// The longest pause.
+        ms: u64,
+        /// Chooses the edges.
+        seed: u32,
+        /// They end after this time at the latest.
+        lasts_ms: u64,
+    },
 }
 
 /// A process that dumps core. `kernel.core_pattern` has the fields as an array, in this order.
@@ -105,6 +125,8 @@ pub struct Answer {
     pub life: Life,
     /// The state and the kernel stack of each thread, for people.
     pub threads: String,
+    /// The number of thread pauses since they last began.
+    pub pauses: u64,
 }
 
 /// The server of a port.

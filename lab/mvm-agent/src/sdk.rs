@@ -1,6 +1,6 @@
 //! What host and guest agree on for programs that use an Antithesis SDK.
 //!
-//! `docs/design/assertions.md` has the design. `mvm-voidstar` repeats two of the paths.
+//! `docs/design/assertions.md` has the design. `mvm-voidstar` repeats three of the paths.
 
 /// The library that SDKs load. The initramfs has it at this path too.
 pub const LIBRARY: &str = "/usr/lib/libvoidstar.so";
@@ -12,6 +12,8 @@ pub const OUTPUT: &str = "output";
 pub const MESSAGES: &str = "output/sdk.jsonl";
 /// The eight bytes from which the library draws random numbers.
 pub const RANDOM: &str = "random";
+/// The settings and counters of thread pauses.
+pub const PAUSES: &str = "pauses";
 /// A link to the agent's program, which asks for a period without faults under this name.
 pub const STOP_FAULTS: &str = "stop-faults";
 

@@ -208,7 +208,10 @@ impl OperationName {
             && word
                 .bytes()
                 .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
-        if !is_valid || word == "none" || FaultChoice::WORDS.contains(&word) {
+        // Released topologies may have given this name to an operation.
+        let is_taken =
+            FaultChoice::WORDS.contains(&word) && word != NemesisKind::ThreadPause.name();
+        if !is_valid || word == "none" || is_taken {
             return None;
         }
         let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
@@ -328,6 +331,21 @@ impl FaultChoice {
         NemesisKind::ALL
             .iter()
             .all(|kind| self.mentioned().any(|other| other == *kind))
+    }
+
+    /// Lets a declared operation take the place of the built-in kind with its name, if any.
+    pub fn prefer(&mut self, operation: OperationName) {
+        let is_namesake = |kind: &NemesisKind| kind.name() == operation.0;
+        if !self.named.iter().any(is_namesake) {
+            self.kinds
+                .retain(|kind| !is_namesake(kind) || kind.is_operator_fault());
+        }
+        for kinds in [&mut self.kinds, &mut self.named, &mut self.subtracted] {
+            if let Some(place) = kinds.iter().position(is_namesake) {
+                kinds[place] = NemesisKind::Operation(operation);
+                kinds.sort();
+            }
+        }
     }
 
     fn only_subtracts(&self) -> bool {

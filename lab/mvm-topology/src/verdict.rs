@@ -160,7 +160,7 @@ impl Topology {
             return Err(format!("{problem}; for another process, name its machine"));
         }
         let mut operations = self.faults.declared.operations.keys();
-        let is_fault = NemesisKind::ALL.iter().any(|kind| kind.name() == name)
+        let is_fault = NemesisKind::BUILT_IN.iter().any(|kind| kind.name() == name)
             || operations.any(|operation| NemesisKind::Operation(*operation).name() == name);
         let warning = format!(
             "{} is no machine, service or fault kind, so its spelling cannot be checked",

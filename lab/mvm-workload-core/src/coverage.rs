@@ -20,6 +20,8 @@ use self::{
 };
 use crate::faults::{PlannedFault, Sites, Target};
 
+pub(crate) const NO_THREAD_PAUSED: &str = "no thread was paused, which needs instrumented code";
+
 /// Counts of faults and operations. It displays as a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
@@ -39,6 +41,9 @@ pub struct Coverage {
     /// The reason why a required kind tested nothing, although it happened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) untested: Option<String>,
+    /// Whether the run may pass without a paused thread, if it has other kinds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) thread_pause_is_optional: bool,
     /// The last reason why a fault of each kind failed or was skipped.
     #[serde(skip)]
     pub(crate) fault_errors: BTreeMap<NemesisKind, String>,
@@ -168,6 +173,7 @@ impl Coverage {
         self.expect_faults(&[], &other.left_out);
         self.system.add(other.system.clone());
         self.losses.add(&other.losses);
+        self.thread_pause_is_optional |= other.thread_pause_is_optional;
         add_counts(&mut self.opening_faults, other.opening_faults.clone());
         self.untested = self.untested.take().or(other.untested.clone());
         for FaultCount { kind, targets } in &other.faults {
@@ -207,7 +213,16 @@ impl Coverage {
             .untested
             .iter()
             .map(|why| Evidence::new(Code::MissingFault, why));
-        missing.chain(untested).collect()
+        let excused = self.faults.iter().filter(|count| self.is_excused(count));
+        let excused = excused.map(|count| {
+            Evidence::new(Code::PartialCoverage, NO_THREAD_PAUSED).about(count.kind.name())
+        });
+        missing.chain(untested).chain(excused).collect()
+    }
+
+    fn is_excused(&self, count: &FaultCount) -> bool {
+        let is_optional = self.thread_pause_is_optional && self.faults.len() > 1;
+        is_optional && count.kind == NemesisKind::ThreadPause && count.targets.is_empty()
     }
 
     /// Returns the operations that never succeeded, each with its last of `errors`, and the losses
@@ -255,6 +270,7 @@ impl Coverage {
     pub fn missing_faults(&self) -> Vec<NemesisKind> {
         let missing = self.faults.iter().filter(|count| count.targets.is_empty());
         missing
+            .filter(|count| !self.is_excused(count))
             .map(|count| count.kind)
             .filter(|kind| !self.system.has_discounted(*kind))
             .collect()
@@ -403,6 +419,26 @@ mod tests {
         hunt.add(&serde_json::from_str(&serde_json::to_string(&episode).unwrap()).unwrap());
         assert!(hunt.to_string().contains("first leader: partition (1)"));
         assert_eq!(hunt.missing_faults(), [NemesisKind::Partition]);
+    }
+
+    #[test]
+    fn a_run_without_a_paused_thread_passes_only_with_other_kinds_and_unless_named() {
+        use NemesisKind::{Cpu, ThreadPause};
+        for (is_optional, has_other, code) in [
+            (true, true, Code::PartialCoverage),
+            (true, false, Code::MissingFault),
+            (false, true, Code::MissingFault),
+        ] {
+            let (mut episode, mut hunt) = (Coverage::default(), Coverage::default());
+            episode.expect_faults(&[ThreadPause], &[]);
+            episode.thread_pause_is_optional = is_optional;
+            if has_other {
+                episode.count_fault(Cpu, Target::One);
+            }
+            hunt.add(&episode);
+            let gaps = hunt.fault_gaps();
+            assert_eq!(Vec::from_iter(gaps.iter().map(|gap| gap.code)), [code]);
+        }
     }
 
     #[test]

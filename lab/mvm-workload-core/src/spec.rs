@@ -258,6 +258,10 @@ impl Spec {
             return Err(SpecError::Faults(why));
         }
         add_declarations(&mut faults, plan, declared)?;
+        for choice in faults.only.values_mut().chain([&mut faults.kinds]) {
+            let operations = faults.declared.operations.keys();
+            operations.for_each(|name| choice.prefer(*name));
+        }
         let (sites, left_out) = choose_kinds(&mut faults, &section, topology, &request.source)?;
         if matches!(request.source, Source::Replay { .. }) {
             // Shrinking must leave one client that does not use a spare.
@@ -333,6 +337,13 @@ impl Spec {
     pub(crate) fn script_timeout(&self) -> Option<Duration> {
         (self.request.has_script || self.request.is_prepared)
             .then_some(self.topology.script.timeout)
+    }
+
+    /// Returns whether edges stay pausable during the set-up. With test commands they always do, so
+    /// that one checkpoint serves all kinds.
+    pub(crate) fn keeps_edges(&self) -> bool {
+        let kinds = &self.faults.kinds.kinds;
+        self.section.client().is_none() || kinds.contains(&NemesisKind::ThreadPause)
     }
 
     /// Returns the number of servers.

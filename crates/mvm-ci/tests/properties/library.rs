@@ -1,4 +1,4 @@
-//! `probe.c` with glibc, with musl and linked statically, in each kind of machine.
+//! `probe.c` with glibc, with musl and linked statically, in each kind of machine, and `edges.c`.
 
 use crate::{Project, programs};
 
@@ -57,6 +57,27 @@ fn in_a_minimal_machine() {
         &Project::new(),
         "services.probe.command = 'sh /opt/all service'",
     );
+}
+
+#[test]
+fn threads_pause_at_edges_of_the_set_up_and_replay_exactly() {
+    let project = Project::new();
+    project.write("edges.c", include_str!("edges.c"));
+    let topology = "faults.kinds = ['thread-pause']
+        machines.one.files.'/opt/edges' = { host = 'edges', mode = '0755' }
+        machines.one.services.edges.command = ['sh', '-c', 'httpd; exec /opt/edges']
+        [[workload.command]]
+        name = 'serial_driver_look'
+        machine = 'one'
+        run = 'sleep 1; test ! -e /tmp/paused'";
+    project.write("topology.toml", topology);
+    project.run("cc -o edges edges.c -ldl", 0);
+    let ran = project.run("mvm-ci test . --time 10s --deterministic", 1);
+    ran.has(r#"serial_driver_look exits with 0": false"#);
+    let mut lines = ran.0.lines();
+    let folder = lines.find_map(|line| line.strip_prefix("run folder: "));
+    let replay = format!("mvm-ci replay {}", folder.unwrap());
+    project.run(&replay, 1).has("the replay is exact");
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub(super) fn create() -> io::Result<()> {
     let directory = Path::new(DIRECTORY);
     create_output(directory)?;
     write(directory.join(RANDOM), 0o666, &[0; 8])?;
+    // Eight words and the counters. A hole could end a program with SIGBUS once `/run` is full.
+    write(directory.join(sdk::PAUSES), 0o666, &vec![0; 64 + (4 << 16)])?;
     // Relative, since a container machine moves both.
     symlink(format!("../../..{INIT_PATH}"), directory.join(STOP_FAULTS))
 }

@@ -70,6 +70,8 @@ use crate::{
     wall_time::WallTime,
 };
 
+pub use mvm_agent::fault::ThreadPauses;
+
 pub use self::{
     client_port::{ClientCut, ClientPort, Lost, PortState},
     container::MachineContainer,

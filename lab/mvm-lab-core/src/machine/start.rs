@@ -128,6 +128,9 @@ impl Machine {
                 self.run_first_start().await?;
             }
             self.resume_crash_reports().await?;
+            if self.state.lock().expects_thread_pauses {
+                self.set_thread_pauses(super::ThreadPauses::Off).await?;
+            }
             let applied = self.apply_before_services().await;
             is_refused = applied.as_ref().is_err_and(is_refused_fault);
             applied?;

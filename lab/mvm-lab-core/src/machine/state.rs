@@ -36,6 +36,7 @@ pub(super) struct RuntimeState {
     pub(super) connection: Option<AgentConnection>,
     pub(super) private_bytes_max: u64,
     pub(super) reports_crashes: bool,
+    pub(super) expects_thread_pauses: bool,
     pub(super) saves_cores: bool,
     /// Whether a fault has taken memory since the machine started.
     pub(super) has_had_pressure: bool,
@@ -59,6 +60,7 @@ impl RuntimeState {
             connection: None,
             private_bytes_max: 0,
             reports_crashes: false,
+            expects_thread_pauses: false,
             saves_cores: false,
             has_had_pressure: false,
             is_disk_adapted: false,

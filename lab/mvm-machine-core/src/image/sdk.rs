@@ -24,7 +24,7 @@ mod tests {
     fn the_library_needs_no_other_and_uses_the_paths_of_the_agent() {
         let text = String::from_utf8_lossy(BYTES);
         assert!(!text.contains(".so."));
-        for file in [sdk::MESSAGES, sdk::RANDOM] {
+        for file in [sdk::MESSAGES, sdk::RANDOM, sdk::PAUSES] {
             assert!(text.contains(&format!("{OURS}{}/{file}\0", sdk::DIRECTORY)));
         }
     }

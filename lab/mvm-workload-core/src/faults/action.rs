@@ -152,7 +152,9 @@ impl FaultLayer {
         use NemesisKind::*;
         match kind {
             Partition | Bridge | Ring | OneWay | ClientCut => FaultLayer::Cut,
-            Delay | Loss | SlowLink | Clock | Cpu | SlowDisk | ThreadPause => FaultLayer::Degradation,
+            Delay | Loss | SlowLink | Clock | Cpu | SlowDisk | ThreadPause => {
+                FaultLayer::Degradation
+            }
             Kill | Stop | Crash | Power | Pause | Hang | DiskStall | DiskErrors | DiskFull
             | Corrupt | DiskLie | Upgrade | Downgrade => FaultLayer::Outage,
             // Their steps take their own time, so the operator keeps other faults away if it must.

@@ -153,7 +153,7 @@ impl System<'_> {
         let is_named = choice.named.contains(&kind);
         let lacks = format!("{name} has no disk (data_disk = true)");
         match (kind, self.has_disk(machine)) {
-            (ClientCut | Stop | Pause | Hang | Clock | Cpu, _) => None,
+            (ClientCut | Stop | Pause | Hang | Clock | Cpu | NemesisKind::ThreadPause, _) => None,
             (Kill, _) if is_named || choice.starts_from_all() => None,
             // Files in memory survive a kill, but a server without a disk may not be meant to keep
             // anything.

@@ -4,6 +4,7 @@
 mod reservations;
 mod restarts;
 mod supervision;
+mod threads;
 mod versions;
 
 use std::{
@@ -18,7 +19,9 @@ use mvm_clock::{Instant, timeout};
 use mvm_lab_core::{
     PowerLoss,
     fault::{Fault, FaultId, NetworkFault},
-    machine::{ClientCut, Guard, Lost, Machine, MachineError, Server, is_refused_start},
+    machine::{
+        ClientCut, Guard, Lost, Machine, MachineError, Server, ThreadPauses, is_refused_start,
+    },
     operation::RecordedOperation,
     scenario::{Outcome, Run},
 };
@@ -69,6 +72,8 @@ struct InjectorState {
     starting: BTreeSet<String>,
     /// Machines whose clock is behind after a pause.
     paused: BTreeSet<String>,
+    /// Machines whose threads may still pause.
+    pausing: Vec<String>,
     damaged: BTreeSet<String>,
     /// Containers in which a fault may have destroyed files of test commands.
     lost_files: BTreeSet<String>,
@@ -192,6 +197,11 @@ impl<'r> FaultInjector<'r> {
             self.run
                 .note(format!("{}: {}", fault.machines.join(", "), fault.action));
             return Ok(Injection::default());
+        }
+        if let Action::ThreadPause { ms, seed } = fault.action {
+            let lasts_ms = fault.lasts_ms;
+            let state = ThreadPauses::On { ms, seed, lasts_ms };
+            return Ok(self.begin_thread_pauses(fault, state).await);
         }
         if let Action::Corrupt { .. } = fault.action {
             return self.corrupt(fault).await;
@@ -525,6 +535,8 @@ impl<'r> FaultInjector<'r> {
             .map(|machine| machine.guard())
             .collect();
         let reverted = self.revert(&self.own_faults()).await;
+        let pausing = std::mem::take(&mut self.state.lock().pausing);
+        self.set_thread_pauses(&pausing, ThreadPauses::Off).await;
         results.push(self.start_servers().await);
         reverted?;
         results.into_iter().collect::<Result<(), MachineError>>()?;

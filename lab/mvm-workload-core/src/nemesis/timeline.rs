@@ -200,13 +200,13 @@ impl<'a> Nemesis<'a> {
     pub(crate) async fn work(&mut self) -> Outcome<ScheduleOutcome> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let (busy, machines) = (&Watched::default(), self.machines);
-        let is_over = &Watched::default();
+        let (is_over, traffic) = (&Watched::default(), self.traffic);
         let ending = async {
             let mut ending = FuturesUnordered::new();
             loop {
                 tokio::select! {
                     biased;
-                    Some(active) = receiver.recv() => ending.push(end(machines, active, busy, is_over)),
+                    Some(active) = receiver.recv() => ending.push(end(machines, traffic, active, busy, is_over)),
                     Some(ended) = ending.next() => ended?,
                     else => return Ok::<(), Failure>(()),
                 }
@@ -377,8 +377,10 @@ impl<'a> Nemesis<'a> {
                         .note(format!("could inject only a part of {fault}: {error}"));
                     fault.narrow(&missed, self.machines.sites.count_peers(&fault.machines[0]));
                 }
-                // Steps count once they have succeeded.
-                if !fault.action.has_steps() && self.count(&fault, &down) && fault.until_failover {
+                // Steps count once they have succeeded, and thread pauses at their end.
+                let counts_later =
+                    fault.action.has_steps() || matches!(fault.action, Action::ThreadPause { .. });
+                if !counts_later && self.count(&fault, &down) && fault.until_failover {
                     *deposed = Some(self.spans.len());
                 }
                 self.began(fault, ids, from)?;
@@ -417,7 +419,7 @@ impl<'a> Nemesis<'a> {
         // A signal fails without a process, and a slow disk also slows a start.
         if matches!(
             fault.action,
-            Action::Kill | Action::Stop | Action::SlowDisk { .. }
+            Action::Kill | Action::Stop | Action::SlowDisk { .. } | Action::ThreadPause { .. }
         ) || fault.action.kind().is_operator_fault()
         {
             return Vec::new();
@@ -564,11 +566,15 @@ fn must_await_restart(fault: &PlannedFault, others: &[String], busy: &[String]) 
 /// Ends a fault, and frees each of its machines when its server is back or the schedule is over.
 async fn end(
     machines: &FaultInjector<'_>,
+    traffic: Traffic<'_>,
     active: ActiveFault,
     busy: &Watched<Vec<String>>,
     is_over: &Watched<bool>,
 ) -> Outcome {
     let ActiveFault { fault, ids, .. } = active;
+    if let Action::ThreadPause { .. } = fault.action {
+        machines.end_thread_pauses(&fault, traffic).await;
+    }
     machines.end(&fault, &ids).await?;
     if !fault.action.needs_guest() {
         return Ok(());

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use mvm_lab_core::fault::NemesisKind;
 use mvm_topology::ClientPlan;
 use serde_json::{Value as Json, json};
 
@@ -25,7 +26,11 @@ impl ClientLauncher<'_> {
     /// Returns the workload with the client's declarations, if it needs any.
     #[boxed]
     pub(crate) async fn complete_spec(&self) -> Result<ClientSpec, String> {
-        let Some(missing) = self.spec.faults.missing_declaration() else {
+        let (faults, kind) = (&self.spec.faults, NemesisKind::ThreadPause);
+        let is_program = matches!(self.spec.client.client, ClientPlan::Program(_));
+        let may_declare = is_program && faults.kinds.named.contains(&kind);
+        let namesake = may_declare.then(|| format!("{kind} may be an operation of the client"));
+        let Some(missing) = faults.missing_declaration().or(namesake) else {
             return Ok(self.spec.clone());
         };
         let declared = self.ask_for_faults().await.map_err(|why| {

@@ -192,6 +192,12 @@ impl<'a> FaultPhase<'a> {
         let kinds = Vec::from_iter(schedule.iter().map(|fault| fault.action.kind()));
         let coverage = &mut self.traffic.coverage();
         coverage.expect_faults(&kinds, &self.left_out);
+        // A replay names all of its kinds.
+        let has = |kinds: &[NemesisKind]| kinds.contains(&NemesisKind::ThreadPause);
+        coverage.thread_pause_is_optional = match self.nemesis.origin {
+            Origin::Replay => has(&kinds),
+            _ => has(&self.nemesis.shape.kinds) && !has(&self.spec.faults.kinds.named),
+        };
         if !kinds.is_empty() {
             coverage.system.expect(&self.nemesis.shape.sites);
         }

@@ -44,6 +44,7 @@ pub(super) fn of(spec: &Spec) -> String {
         section.kind,
         section.port,
         section.preload,
+        spec.keeps_edges(),
         forbidden_logs,
         spec.machines,
         spec.section.servers.is_empty(),

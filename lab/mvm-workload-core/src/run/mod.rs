@@ -99,6 +99,9 @@ pub async fn run(run: &Run, spec: &Spec) -> Outcome<Json> {
     if spec.section.client().is_none() && !spec.request.has_script && !spec.request.is_prepared {
         run.lab.set_self_contained();
     }
+    for machine in run.machines().filter(|_| spec.keeps_edges()) {
+        machine.expect_thread_pauses();
+    }
     run.observer().begin_setup(&spec.section).await;
     let counts = match &spec.section.driver {
         Driver::Clients(_) => drivers::clients::run(run, spec).await,

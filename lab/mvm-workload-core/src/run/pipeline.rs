@@ -83,6 +83,7 @@ pub(super) async fn run(
     let (run, spec, traffic) = (machines.run, machines.spec, driver.traffic());
     let operator = Operator::new(traffic, machines);
     let faults = FaultPhase::new(run, spec, traffic, machines, &operator, first_start)?;
+    machines.release_edges().await;
     let is_scripted = spec.request.has_script || spec.request.is_prepared;
     run.observer().begin_workload(is_scripted).await;
     if run.observer().has_failure() || run.observer().trouble().is_some() {

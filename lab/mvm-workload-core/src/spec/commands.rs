@@ -101,6 +101,20 @@ mod tests {
     }
 
     #[test]
+    fn an_operation_may_have_the_name_thread_pause() {
+        for (kinds, operations) in [("'thread-pause'", 1), ("'default'", 0)] {
+            let keys = format!(
+                "workload.kind = 'commands'
+                faults = {{ kinds = [{kinds}], operations.thread-pause.begin = 'true' }}"
+            );
+            let mut kinds = spec(&keys).unwrap().faults.kinds.kinds;
+            assert!(!kinds.contains(&ThreadPause));
+            kinds.retain(|kind| kind.is_operator_fault());
+            assert_eq!(kinds.len(), operations);
+        }
+    }
+
+    #[test]
     fn mistakes_in_named_commands_are_refused() {
         for (name, machine, run, keys, expected) in [
             ("load", "db", "a", "", "must begin with one of first_"),

@@ -11,6 +11,7 @@ mod process;
 mod select;
 mod server;
 mod signal;
+mod threads;
 
 use std::io::{self, Write};
 
@@ -49,6 +50,7 @@ fn carry_out(order: Order) -> io::Result<Answer> {
         Order::Crashed(crash) => dump::handle_crash(crash)?,
         Order::Threads => dump::describe_threads(&mut answer)?,
         Order::Core(name, pid, bytes_max) => dump::save_live(&name, pid, bytes_max)?,
+        Order::PauseThreads(state) => answer.pauses = threads::set(state)?,
         Order::CompleteCore(name) => dump::complete(&name)?,
     }
     Ok(answer)

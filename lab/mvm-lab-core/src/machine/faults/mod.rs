@@ -18,6 +18,7 @@ mod pause;
 mod power;
 mod processes;
 mod state;
+mod threads;
 
 pub use self::{
     clock::Clock,
