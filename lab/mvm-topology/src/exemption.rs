@@ -34,7 +34,7 @@ impl Exemption {
         }
     }
 
-    /// Returns whether a kind is in this class. Operations name their machines, so they are in none.
+    /// Returns whether a kind is in this class. Declared operations are in none.
     pub fn covers(self, kind: NemesisKind) -> bool {
         use NemesisKind::*;
         match kind {

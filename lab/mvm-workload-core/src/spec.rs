@@ -300,7 +300,7 @@ impl Spec {
         Spec::new(&topology, self.request.clone())
     }
 
-    /// Protects the files of containers among `holders`, unless the `requested` workload names them.
+    /// Protects the files of containers among `holders`, unless `requested` names them.
     pub(crate) fn spare_command_files(&mut self, requested: &Spec, holders: &BTreeSet<String>) {
         for site in self
             .sites

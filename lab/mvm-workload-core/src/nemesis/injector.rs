@@ -75,8 +75,6 @@ struct InjectorState {
     /// Machines whose threads may still pause.
     pausing: Vec<String>,
     damaged: BTreeSet<String>,
-    /// Containers in which a fault may have destroyed files of test commands.
-    lost_files: BTreeSet<String>,
     /// Machines on which only the operator starts and stops anything.
     reserved: BTreeSet<String>,
     /// Machines whose known services are those of another version.
@@ -252,7 +250,7 @@ impl<'r> FaultInjector<'r> {
         }
         for site in self.sites.machines().filter(|site| site.is_hit_by(fault)) {
             let (name, kind) = (&site.machine, fault.action.kind());
-            if site.loses_command_files(kind) && state.lost_files.insert(name.clone()) {
+            if site.loses_command_files(kind) {
                 let text = format!(
                     "{kind} may have destroyed files of the test commands in {name}, so later \
                      violations are unknown; to count them, name it with --servers"
