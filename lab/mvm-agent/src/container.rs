@@ -12,6 +12,7 @@
 //! | [`INTERLEAVE`] | does [`RUN`], and prints its output as frames: the byte 1 for stdout or 2 for stderr, the length as a little-endian `u32`, the content |
 //! | [`EXEC`] `[PROCESS]` | becomes the entrypoint, or another [`Process`], in the current namespaces |
 
+mod socket_message;
 mod volume_link;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::socket_message::{BootId, SOCKET_ALIAS, SocketEvent, SocketMessage};
 pub use self::volume_link::{VolumeLink, invalidation};
 
 /// Reports an exit that the restart policy hides. It travels as JSON in the service's output,

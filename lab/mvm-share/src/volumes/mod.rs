@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use mvm_agent::container::SocketMessage;
 use mvm_machine_core::files::copy_sparse;
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -40,8 +41,9 @@ use crate::{
 
 const BLOCKS_FILE: &str = "shared-volume-blocks";
 const INODES_FILE: &str = "shared-volume-inodes";
-/// The limit on replies that a guest has not acknowledged: a thousand concurrent reads.
-const BACKLOG_BYTES_MAX: usize = 64 << 20;
+/// The limit on messages that a guest has not acknowledged: a thousand concurrent reads, and a
+/// message of each relayed connection.
+const BACKLOG_BYTES_MAX: usize = 192 << 20;
 
 /// The index of a machine in its lab.
 pub type MachineId = usize;
@@ -51,8 +53,8 @@ pub type MachineId = usize;
 pub enum Observation {
     /// The machine wrote a file that is neither a log nor a certificate.
     Data,
-    /// It looked up a Unix socket or a named pipe of another machine.
-    ForeignSocket,
+    /// It looked up a named pipe of another machine.
+    ForeignPipe,
     /// It wrote a mapped page back, although another machine had changed the file meanwhile.
     MappingConflict,
     /// The volumes had no room.
@@ -61,8 +63,8 @@ pub enum Observation {
     HostError,
     /// It opened a database's shared memory while another machine had it open.
     SharedMemory,
-    /// It looked up such a socket or pipe after listing its folder, as `ls -l` and `chown -R` do.
-    ListedSocket,
+    /// It used a Unix socket in a way that cannot be relayed.
+    UnrelayedSocket,
 }
 
 /// The shared volumes of a lab. The first component of a path names a volume.
@@ -286,9 +288,11 @@ impl VolumeSession {
         let host_ns = mvm_clock::unix_time().as_nanos() as u64;
         let now_ns = host_ns.saturating_add_signed(state.clock_ahead_us * 1000);
         state.server.tree.tick(Duration::from_nanos(now_ns));
-        state
-            .server
-            .handle(self.machine, FuseRequest::read(message)?);
+        let server = &mut state.server;
+        match SocketMessage::decode(message) {
+            Some((header, content)) => server.route(self.machine, header, content),
+            None => server.handle(self.machine, FuseRequest::read(message)?),
+        }
         state.wake_sessions();
         for (observation, path) in &state.server.guests[self.machine].observations[known..] {
             (self.report)(*observation, path);

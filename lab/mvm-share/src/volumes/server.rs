@@ -1,8 +1,15 @@
 //! Executes the FUSE requests of all machines on the shared volumes.
 
-use std::{collections::BTreeMap, os::unix::ffi::OsStrExt, path::PathBuf, time::Duration};
+mod sockets;
 
-use mvm_agent::container::{VolumeLink, invalidation};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    os::unix::ffi::OsStrExt,
+    path::PathBuf,
+    time::Duration,
+};
+
+use mvm_agent::container::{BootId, VolumeLink, invalidation};
 use rustix::{
     fs::{FallocateFlags, FileType, OFlags, RenameFlags, Timespec, UTIME_NOW, UTIME_OMIT},
     io::Errno,
@@ -23,8 +30,6 @@ use crate::fuse::{
 
 /// The limit on open files per machine.
 const HANDLES_MAX: usize = 256 * 1024;
-/// A walk of a tree looks a name up to inspect it, and again to change it.
-const LOOKUPS_PER_LISTING: u8 = 3;
 const PERMISSION_BITS: u32 = 0o7777;
 const PATH_BYTES_MAX: usize = 4095;
 
@@ -47,9 +52,8 @@ pub(super) struct VolumeGuest {
     pub(super) observations: Vec<(Observation, String)>,
     pub(super) link: VolumeLink,
     handles: BTreeMap<u64, OpenFile>,
-    /// For each folder that it has listed, the number of lookups of each socket since then.
-    #[serde(default)]
-    listed: BTreeMap<u64, BTreeMap<u64, u8>>,
+    /// The machines with which it has exchanged messages about sockets.
+    peers: BTreeSet<BootId>,
     /// Changes whenever the machine stops.
     boot: u64,
 }
@@ -62,7 +66,7 @@ struct OpenFile {
 }
 
 /// The header of the request that is being executed.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Call {
     machine: MachineId,
     node: u64,
@@ -111,6 +115,7 @@ impl VolumeServer {
 
     /// Closes the files and releases the locks of a machine that has stopped.
     pub(super) fn end_machine(&mut self, machine: MachineId) {
+        self.leave_peers(machine);
         let guest = &mut self.guests[machine];
         guest.link = VolumeLink::default();
         guest.boot += 1;
@@ -155,7 +160,7 @@ impl VolumeServer {
                 }
                 return Ok(reply);
             }
-            FuseOperation::Lookup(name) => self.entry(call, self.tree.find((node, name.bytes()))?),
+            FuseOperation::Lookup(name) => return self.look_up(call, name.bytes()),
             FuseOperation::Attributes { .. } => self.attributes(call).map(FuseReply::attributes),
             FuseOperation::Change(change) => self.change(call, &change),
             FuseOperation::ReadLink => Ok(FuseReply::content(&self.tree.read(
@@ -171,13 +176,10 @@ impl VolumeServer {
                 }
                 self.entry(call, link)
             }
-            FuseOperation::MakeNode { name, mode } => match FileType::from_raw_mode(mode) {
-                kind @ (FileType::RegularFile | FileType::Socket | FileType::Fifo) => {
-                    let made = self.make(call, name.bytes(), kind, mode)?;
-                    self.entry(call, made)
-                }
-                _ => Err(Errno::PERM),
-            },
+            FuseOperation::MakeNode { name, mode } => {
+                let made = self.make_node(call, name.bytes(), mode)?;
+                self.entry(call, made)
+            }
             FuseOperation::MakeFolder { name, mode } => {
                 let made = self.make(call, name.bytes(), FileType::Directory, mode)?;
                 self.entry(call, made)
@@ -219,15 +221,7 @@ impl VolumeServer {
             FuseOperation::Sync => self.note_sync(call).map(empty),
             FuseOperation::Allocate { end, mode } => self.allocate(call, end, mode).map(empty),
             FuseOperation::OpenFolder => Ok(FuseReply::opened_folder(0)),
-            FuseOperation::ReadFolder { offset, bytes, .. } => {
-                self.tree.get(node)?;
-                let listed = &mut self.guests[machine].listed;
-                if listed.len() >= HANDLES_MAX {
-                    listed.pop_last();
-                }
-                listed.insert(node, BTreeMap::new());
-                self.list(node, offset, bytes)
-            }
+            FuseOperation::ReadFolder { offset, bytes, .. } => self.list(node, offset, bytes),
             FuseOperation::Release { handle } => {
                 if let Some(file) = self.guests[machine].handles.remove(&handle) {
                     self.tree.release(file.node);
@@ -274,27 +268,14 @@ impl VolumeServer {
         })
     }
 
-    fn entry(&mut self, call: Call, node: u64) -> Result<FuseReply, Errno> {
-        let (call, inode) = (Call { node, ..call }, self.tree.get(node)?);
-        // The kernel handles `connect` itself, so the lookup is its only trace.
-        if matches!(inode.file_type(), FileType::Socket | FileType::Fifo)
-            && inode.creator != Some(call.machine)
-        {
-            let listed = self.guests[call.machine].listed.get_mut(&inode.location.0);
-            match listed.map(|lookups| lookups.entry(node).or_default()) {
-                Some(count) if *count < LOOKUPS_PER_LISTING => {
-                    *count += 1;
-                    self.observe(call, Observation::ListedSocket);
-                }
-                _ => self.observe(call, Observation::ForeignSocket),
-            }
-        }
+    fn entry(&self, call: Call, node: u64) -> Result<FuseReply, Errno> {
+        let call = Call { node, ..call };
         Ok(FuseReply::entry(node, self.attributes(call)?))
     }
 
     fn make(&mut self, call: Call, name: &[u8], kind: FileType, mode: u32) -> Result<u64, Errno> {
         let mut inode = Inode::new(kind.as_raw_mode() | mode & PERMISSION_BITS, call.user);
-        inode.creator = Some(call.machine);
+        inode.holder = Some((self.boot_id(call.machine), call.user));
         self.tree.create((call.node, name), inode)
     }
 

@@ -1,6 +1,6 @@
 //! Tests the volumes with the FUSE messages of two kernels, without machines.
 
-use mvm_agent::container::VolumeLink;
+use mvm_agent::container::{SocketEvent, VolumeLink};
 use rustix::fs::OFlags;
 use tempfile::TempDir;
 
@@ -76,6 +76,18 @@ impl Kernel {
             }
         }
         last
+    }
+
+    fn socket_message(&mut self) -> SocketMessage {
+        let packet = self.session.next_packet().unwrap();
+        let message = self.link.accept(&packet).unwrap();
+        SocketMessage::decode(message).unwrap().0
+    }
+
+    fn tell(&mut self, address: SocketMessage, event: SocketEvent) {
+        self.link.push(address.encode(event, &[]));
+        let packet = self.link.next_packet().unwrap();
+        self.session.receive(&packet).unwrap();
     }
 
     fn ask(&mut self, opcode: u32, node: u64, body: &[Vec<u8>]) -> Reply {
@@ -204,30 +216,41 @@ fn a_request_that_a_checkpoint_interrupts_is_executed_once() {
 #[test]
 fn uses_that_need_one_kernel_are_noticed() {
     let (_folder, volumes, [mut a, mut b]) = two_kernels();
-    a.ask(MKNOD, ROOT, &[words(&[0o140_777, 0, 0, 0]), text("socket")]);
+    a.ask(MKNOD, ROOT, &[words(&[0o010_777, 0, 0, 0]), text("pipe")]);
+    b.ask(READDIR, ROOT, &[longs(&[0, 0, 32])]);
     assert_eq!(a.read(), b.read());
     for kernel in [&mut a, &mut b] {
-        kernel.ask(LOOKUP, ROOT, &[text("socket")]);
+        kernel.ask(LOOKUP, ROOT, &[text("pipe")]);
         kernel.send_write(0, [1, 0], b"a mapped page");
     }
     assert_eq!(volumes.observations(0), []);
     let expected = [
-        (Observation::ForeignSocket, "/v/socket".to_owned()),
+        (Observation::ForeignPipe, "/v/pipe".to_owned()),
         (Observation::MappingConflict, "/v/f".to_owned()),
     ];
     assert_eq!(volumes.observations(1), expected);
 }
 
 #[test]
-fn a_listing_explains_only_a_few_lookups_of_a_socket() {
+fn a_socket_leads_to_its_machine_until_that_stops() {
     let (_folder, volumes, [mut a, mut b]) = two_kernels();
-    a.ask(MKNOD, ROOT, &[words(&[0o140_777, 0, 0, 0]), text("socket")]);
-    b.ask(READDIR, ROOT, &[longs(&[0, 0, 32])]);
-    for expected in [Observation::ListedSocket, Observation::ForeignSocket] {
-        b.ask(LOOKUP, ROOT, &[text("socket")]);
-        b.ask(LOOKUP, ROOT, &[text("socket")]);
-        assert_eq!(volumes.observations(1).last().unwrap().0, expected);
-    }
+    let mode = || words(&[0o140_777, 0, 0, 0]);
+    let entry = a.ask(MKNOD, ROOT, &[mode(), text("socket")]);
+    b.send(LOOKUP, ROOT, &text("socket"));
+    let address = b.socket_message();
+    let alias = || text(&format!("socket:{}", address.node));
+    assert_eq!(a.ask(LOOKUP, ROOT, &[alias()]), entry);
+    assert_eq!(b.ask(LOOKUP, ROOT, &[alias()]), Some(Err(Errno::NOENT)));
+    assert_eq!(b.ask(MKNOD, ROOT, &[mode(), alias()]), entry);
+    b.tell(address, SocketEvent::Probe);
+    assert_eq!(a.socket_message().peer, (1, 0));
+    volumes.end_machine(0);
+    assert_eq!(b.socket_message().event, SocketEvent::Gone);
+    b.tell(address, SocketEvent::Probe);
+    assert_eq!(b.socket_message().event, SocketEvent::Gone);
+    assert_eq!(volumes.observations(1), []);
+    b.tell(address, SocketEvent::Unsupported);
+    assert_eq!(volumes.observations(1)[0].0, Observation::UnrelayedSocket);
 }
 
 #[test]

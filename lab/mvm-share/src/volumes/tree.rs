@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use mvm_agent::container::BootId;
 use rustix::{
     fs::{FileType, Mode},
     io::Errno,
@@ -50,7 +51,8 @@ pub(super) struct Inode {
     /// A folder's names and inodes, by their offset in a listing.
     pub(super) entries: BTreeMap<u64, (Vec<u8>, u64)>,
     offsets: BTreeMap<Vec<u8>, u64>,
-    pub(super) creator: Option<MachineId>,
+    /// The kernel in which a socket or a pipe lives, with the user and group that made it.
+    pub(super) holder: Option<(BootId, (u32, u32))>,
     /// The machines that have used its content since another machine changed it.
     pub(super) cached_by: BTreeSet<MachineId>,
     pub(super) stale_pages: StalePages,

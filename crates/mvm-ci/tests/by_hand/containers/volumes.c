@@ -1,24 +1,15 @@
-// Usage: probe ACTION FILE [NUMBER]. Locks, maps or connects to a file of a shared volume.
+// Usage: probe ACTION FILE [NUMBER]. Locks or maps a file of a shared volume.
 #include <assert.h>
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
 #include <sys/mman.h>
-#include <sys/socket.h>
-#include <sys/un.h>
 #include <unistd.h>
 
 #define IS(action) (strcmp(argv[1], action) == 0)
 
 int main(int argc, char **argv) {
-    if (IS("bind") || IS("connect")) {
-        struct sockaddr_un address = {AF_UNIX};
-        strcpy(address.sun_path, argv[2]);
-        int end = socket(AF_UNIX, SOCK_STREAM, 0);
-        assert(IS("connect") || !bind(end, (void *)&address, sizeof address) && !listen(end, 1));
-        return connect(socket(AF_UNIX, SOCK_STREAM, 0), (void *)&address, sizeof address) != 0;
-    }
     long number = argc > 3 ? atol(argv[3]) : 0;
     if (IS("open-as")) return setuid(number) || open(argv[2], O_RDONLY) < 0;
     int file = open(argv[2], O_RDWR | O_CREAT, 0666);

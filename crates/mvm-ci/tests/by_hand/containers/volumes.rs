@@ -15,6 +15,8 @@ fn project(compose: &str) -> Project {
     );
     project.write("probe.c", include_str!("volumes.c"));
     shell(project.path(), "cc -static -o probe probe.c");
+    project.write("sockets.c", include_str!("sockets.c"));
+    shell(project.path(), "cc -static -o sockets sockets.c");
     project
 }
 
@@ -22,8 +24,8 @@ fn project(compose: &str) -> Project {
 fn shared_files_have_owners_locks_and_mappings() {
     let project = project(
         "services:
-  a: { image: image.tar, command: sleep 1000000, volumes: ['v:/v', './host:/host', './probe:/bin/probe:ro'] }
-  b: { image: image.tar, command: sleep 1000000, user: app, volumes: ['v:/store', './host/file:/file', './probe:/bin/probe:ro'] }
+  a: { image: image.tar, command: sleep 1000000, volumes: ['v:/v', './host:/host', './sockets:/bin/sockets:ro', './probe:/bin/probe:ro'] }
+  b: { image: image.tar, command: sleep 1000000, user: app, volumes: ['v:/store', 'v:/ro:ro', './sockets:/bin/sockets:ro', './host/file:/file', './probe:/bin/probe:ro'] }
 volumes: { v: {} }",
     );
     project.write("host/file", "host\n");
@@ -32,8 +34,9 @@ volumes: { v: {} }",
     assert_has(
         &said,
         &[
-            "/probe connect",
-            "but b looked up \"/store/socket\", a Unix socket",
+            "all steps are done",
+            "a used the Unix socket \"/v/datagram\"",
+            "b used the Unix socket \"/ro/socket\"",
         ],
     );
     assert_eq!(
@@ -51,8 +54,8 @@ services:
   n:
     image: image.tar
     scale: 2
-    command: sh -c 'httpd; exec probe count /v/n 0'
-    volumes: ['v:/v', './probe:/bin/probe:ro', '/v/inner']
+    command: sh -c 'if mkdir /v/first; then sockets serve /v/s & fi; sockets chat /v/s & until rm /chatted; do sleep 0.1; done; httpd; exec probe count /v/n 0'
+    volumes: ['v:/v', './probe:/bin/probe:ro', './sockets:/bin/sockets:ro', '/v/inner']
 volumes: { v: {} }",
     );
     let client = "import json, sys, uuid
@@ -64,6 +67,7 @@ n_1.wait_for_file('/counted')
 workload.run()
 for machine in [n_1, n_2] * 3:
     machine.wait_until_succeeds('rm /counted')
+    machine.wait_until_succeeds('rm /chatted')
 n_2.succeed('mkdir /v/after-the-checkpoint')
 n_1.shutdown()
 ";
@@ -91,8 +95,8 @@ fn copied_and_served_volumes_survive_a_power_loss_and_replay_exactly() {
   n:
     image: image.tar
     scale: 2
-    command: sh -ec "probe count /data/n 20; exec httpd -f"
-    volumes: [./data:/data, './probe:/bin/probe:ro']
+    command: sh -ec "probe count /data/n 20; if mkdir /data/first; then sockets serve /data/s & fi; sockets refused /data/s || sockets echo /data/s 2; exec httpd -f"
+    volumes: [./data:/data, './sockets:/bin/sockets:ro', './probe:/bin/probe:ro']
 volumes: { own: {} }"#,
     );
     let said = project.check(&["test", ".", "--deterministic"], 0);

@@ -11,6 +11,7 @@
 mod fuse;
 mod messages;
 mod relay;
+mod sockets;
 mod volumes;
 
 use std::ffi::CString;

@@ -9,14 +9,17 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use super::{Desk, fuse, mount_anew, spawn_with_our_priority};
-use crate::container::{SHARED_VOLUMES, VolumeLink, invalidation};
+use super::{Desk, fuse, mount_anew, sockets::SocketRelay, spawn_with_our_priority};
+use crate::container::{SHARED_VOLUMES, SocketMessage, VolumeLink, invalidation};
 
 pub(super) struct VolumeMount {
     pub(super) device: File,
     pub(super) link: VolumeLink,
     ordered: Sender<OrderedWrite>,
-    unlocks: Receiver<Vec<u8>>,
+    /// The messages of other threads for the host.
+    outbox: Receiver<Vec<u8>>,
+    sockets: Sender<Vec<u8>>,
+    socket_desk: Arc<Desk>,
 }
 
 struct OrderedWrite {
@@ -25,26 +28,41 @@ struct OrderedWrite {
     unlock: Option<Vec<u8>>,
 }
 
+/// The file system ends only when the thread for sockets has closed its device.
+impl Drop for VolumeMount {
+    fn drop(&mut self) {
+        self.sockets = channel().0;
+        self.socket_desk.wake();
+    }
+}
+
 impl VolumeMount {
     pub(super) fn new(desk: Arc<Desk>) -> io::Result<Self> {
         let device = mount_anew(SHARED_VOLUMES, ",default_permissions", fuse::VOLUME_FLAGS)?;
         let (ordered, writes) = channel();
-        let (flushed, unlocks) = channel();
+        let (to_host, outbox) = channel();
+        let send = move |message| {
+            let _ = to_host.send(message);
+            desk.wake();
+        };
+        let ((sockets, inbox), socket_desk) = (channel(), Arc::new(Desk::new()?));
+        let (kernel, own, relay) = (device.try_clone()?, Arc::clone(&socket_desk), send.clone());
+        spawn_with_our_priority(move || SocketRelay::run(kernel, &own.news, &inbox, &relay))?;
         let mut kernel = device.try_clone()?;
         spawn_with_our_priority(move || {
             for OrderedWrite { message, unlock } in writes {
                 // The kernel may have forgotten the file.
                 let _ = kernel.write_all(&message);
-                if unlock.is_some_and(|request| flushed.send(request).is_ok()) {
-                    desk.wake();
-                }
+                unlock.into_iter().for_each(&send);
             }
         })?;
         Ok(Self {
             device,
             link: VolumeLink::default(),
             ordered,
-            unlocks,
+            outbox,
+            sockets,
+            socket_desk,
         })
     }
 
@@ -59,6 +77,10 @@ impl VolumeMount {
 
     pub(super) fn take_packet(&mut self, packet: &[u8]) {
         match self.link.accept(packet) {
+            Some(message) if SocketMessage::decode(message).is_some() => {
+                let _ = self.sockets.send(message.to_vec());
+                self.socket_desk.wake();
+            }
             Some([VolumeLink::ORDERED, message @ ..]) => {
                 self.write_in_order(message.to_vec(), None)
             }
@@ -69,7 +91,7 @@ impl VolumeMount {
     }
 
     pub(super) fn next_packet(&mut self) -> Option<Vec<u8>> {
-        for request in self.unlocks.try_iter() {
+        for request in self.outbox.try_iter() {
             self.link.push(request);
         }
         self.link.next_packet()

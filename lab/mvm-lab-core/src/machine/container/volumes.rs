@@ -49,20 +49,11 @@ impl Machine {
 
     /// Returns the limits of shared volumes that the machine has met, and that Docker lacks.
     pub fn volume_limits_met(&self) -> Vec<Evidence> {
-        self.volume_limits(|it| !matches!(it, Observation::Data | Observation::ListedSocket))
-    }
-
-    /// Returns the limits that it has probably not met. They only cast doubt on a failure.
-    pub(crate) fn possible_volume_limits(&self) -> Vec<Evidence> {
-        self.volume_limits(|it| it == Observation::ListedSocket)
-    }
-
-    fn volume_limits(&self, counts: fn(Observation) -> bool) -> Vec<Evidence> {
         let all = self
             .volumes()
             .into_iter()
             .flat_map(|(volumes, id)| volumes.observations(id));
-        all.filter(|(observation, _)| counts(*observation))
+        all.filter(|(observation, _)| *observation != Observation::Data)
             .map(|(observation, path)| describe(self.name(), observation, &path))
             .map(|text| Evidence::new(Code::VolumeLimit, text).on(self.name()))
             .collect()
@@ -175,9 +166,13 @@ fn describe(machine: &str, observation: Observation, path: &str) -> String {
              to test them, give its data a volume of its own, or use --without for the other \
              services that mount it"
         ),
-        Observation::ForeignSocket | Observation::ListedSocket => format!(
-            "{machine} looked up {path}, a Unix socket or named pipe of another service; these \
-             work only within one kernel, and each service has its own, so connect them by TCP"
+        Observation::ForeignPipe => format!(
+            "{machine} looked up {path}, a named pipe of another service; pipes work only within \
+             one kernel, and each service has its own, so use a Unix stream socket or TCP"
+        ),
+        Observation::UnrelayedSocket => format!(
+            "{machine} used the Unix socket {path} in a way that works only within one kernel; \
+             between services, use at most 4096 stream connections, and pass no descriptors"
         ),
         Observation::MappingConflict => format!(
             "{machine} wrote {path} through a mapping while another service changed it; machines \

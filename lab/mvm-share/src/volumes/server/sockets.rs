@@ -1,0 +1,117 @@
+//! The lab's part in Unix sockets and named pipes. Only the agents know the connections.
+
+use mvm_agent::container::{BootId, SOCKET_ALIAS, SocketEvent, SocketMessage};
+use rustix::{fs::FileType, io::Errno};
+
+use super::{Call, MachineId, Observation, VolumeServer};
+use crate::{
+    fuse::{self, FuseReply},
+    nodes::ROOT,
+};
+
+impl VolumeServer {
+    /// Passes a message of a machine's agent on to its peer.
+    pub(in crate::volumes) fn route(
+        &mut self,
+        machine: MachineId,
+        mut message: SocketMessage,
+        content: &[u8],
+    ) {
+        let SocketMessage {
+            peer, node, event, ..
+        } = message;
+        if event == SocketEvent::Unsupported {
+            let call = Call {
+                machine,
+                node,
+                ..Call::default()
+            };
+            self.observe(call, Observation::UnrelayedSocket);
+        } else if !self.is_running(peer) {
+            self.tell_gone(machine, peer);
+        } else if self.guests[peer.0].link.backlog_bytes() <= crate::volumes::BACKLOG_BYTES_MAX {
+            message.peer = self.boot_id(machine);
+            self.guests[machine].peers.insert(peer);
+            self.guests[peer.0].peers.insert(message.peer);
+            self.guests[peer.0]
+                .link
+                .push(message.encode(event, content));
+        } else {
+            message.event = SocketEvent::Unsupported;
+            self.route(machine, message, &[]);
+        }
+    }
+
+    /// Ends the connections of a machine that stops.
+    pub(super) fn leave_peers(&mut self, machine: MachineId) {
+        for peer in std::mem::take(&mut self.guests[machine].peers) {
+            if self.is_running(peer) {
+                self.tell_gone(peer.0, self.boot_id(machine));
+            }
+        }
+    }
+
+    /// For a socket of another machine, the reply goes to the agent's relay instead of the kernel.
+    pub(super) fn look_up(&mut self, call: Call, name: &[u8]) -> Result<Option<FuseReply>, Errno> {
+        let (own, alias) = (self.boot_id(call.machine), aliased_node(call, name));
+        let node = alias.map_or_else(|| self.tree.find((call.node, name)), Ok)?;
+        let (reply, inode) = (self.entry(call, node)?, self.tree.get(node)?);
+        match (inode.file_type(), inode.holder) {
+            (_, Some((holder, _))) if holder == own => {}
+            _ if alias.is_some() => return Err(Errno::NOENT),
+            (FileType::Socket, Some((peer, user))) => {
+                let event = SocketEvent::Lookup(user);
+                let header = SocketMessage {
+                    peer,
+                    node,
+                    stream: 0,
+                    event,
+                };
+                let message = header.encode(event, &fuse::message(call.unique, Ok(reply)));
+                self.guests[call.machine].link.push(message);
+                return Ok(None);
+            }
+            // The kernel opens a pipe by itself, so the lookup is the only trace.
+            (FileType::Fifo, Some((holder, _))) if self.is_running(holder) => {
+                self.observe(Call { node, ..call }, Observation::ForeignPipe);
+            }
+            (FileType::Fifo, _) => self.tree.get_mut(node)?.holder = Some((own, call.user)),
+            _ => {}
+        }
+        Ok(Some(reply))
+    }
+
+    /// Creates a file. For an alias it returns the existing socket, which the kernel then binds.
+    pub(super) fn make_node(&mut self, call: Call, name: &[u8], mode: u32) -> Result<u64, Errno> {
+        match FileType::from_raw_mode(mode) {
+            kind @ (FileType::RegularFile | FileType::Socket | FileType::Fifo) => {
+                aliased_node(call, name).map_or_else(|| self.make(call, name, kind, mode), Ok)
+            }
+            _ => Err(Errno::PERM),
+        }
+    }
+
+    pub(super) fn boot_id(&self, machine: MachineId) -> BootId {
+        (machine, self.guests[machine].boot)
+    }
+
+    fn is_running(&self, (machine, boot): BootId) -> bool {
+        self.guests.get(machine).is_some_and(|it| it.boot == boot)
+    }
+
+    fn tell_gone(&mut self, machine: MachineId, peer: BootId) {
+        let event = SocketEvent::Gone;
+        let header = SocketMessage {
+            peer,
+            node: 0,
+            stream: 0,
+            event,
+        };
+        self.guests[machine].link.push(header.encode(event, &[]));
+    }
+}
+
+fn aliased_node(call: Call, name: &[u8]) -> Option<u64> {
+    let name = str::from_utf8(name).ok().filter(|_| call.node == ROOT)?;
+    name.strip_prefix(SOCKET_ALIAS)?.parse().ok()
+}
