@@ -101,14 +101,15 @@ impl Harness {
 #[boxed]
 async fn set_up(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Duration> {
     let (began, allowed) = (Instant::now(), spec.section.setup);
-    if spec.request.selection.no_setup_complete {
-        until_ready(run).await?;
-        run.properties().complete_setup();
-    } else if named.is_empty() {
+    if named.is_empty() {
         run.observer().report_crashes();
     }
     try_join_all(run.lab.routers().map(|router| ports::start_if_off(router))).await?;
     try_join_all(run.machines().map(|machine| ports::start_if_off(machine))).await?;
+    if spec.request.selection.no_setup_complete {
+        until_ready(run).await?;
+        run.properties().complete_setup();
+    }
     if named.is_empty() {
         let what = || "a program to report setup_complete (see --no-setup-complete)".to_owned();
         let reported = timeout(allowed, until_setup_complete(run));
