@@ -39,10 +39,10 @@ const KEYS: &[(&str, Class, &str)] = &[
     ("extends", Honoured, "service file"),
 
     ("service", Honoured, "build command configs container_name cpus depends_on deploy domainname entrypoint env_file environment expose extends \
-        extra_hosts group_add healthcheck hostname image init labels links mem_limit networks ports post_start profiles read_only restart scale secrets \
+        extra_hosts group_add healthcheck hostname image init label_file labels links mem_limit networks ports post_start profiles read_only restart scale secrets \
         shm_size stdin_open stop_grace_period stop_signal sysctls tmpfs tty ulimits user volumes working_dir x-mvm-ci"),
     ("service", Ignored, "annotations attach cap_add cgroup cgroup_parent cpu_count cpu_percent cpu_period cpu_rt_period cpu_rt_runtime \
-        cpu_shares develop device_cgroup_rules dns_opt isolation label_file logging mem_reservation mem_swappiness memswap_limit \
+        cpu_shares develop device_cgroup_rules dns_opt isolation logging mem_reservation mem_swappiness memswap_limit \
         oom_kill_disable oom_score_adj privileged pull_policy pull_refresh_after security_opt userns_mode"),
     ("service", Unenforced, "blkio_config cap_drop cpu_quota cpuset dns_search pids_limit storage_opt"),
     ("service", RefusedUnless("none bridge default",

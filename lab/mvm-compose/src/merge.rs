@@ -28,6 +28,7 @@ pub(crate) fn expand_short_forms(service: &mut Node) {
         keyed(node, |name, item| (name, started(item)))
     });
     rewrite("env_file", singleton);
+    rewrite("label_file", singleton);
     rewrite("tmpfs", singleton);
     rewrite("extra_hosts", hosts);
     rewrite("build", build);

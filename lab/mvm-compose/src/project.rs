@@ -126,7 +126,7 @@ pub struct Service {
     pub cpus: Option<f64>,
     /// Commands to run after each start.
     pub post_start: Vec<Hook>,
-    /// From `labels`.
+    /// From `labels` and `label_file`.
     pub labels: BTreeMap<String, Placed<String>>,
     /// The service's `x-mvm-ci`.
     pub extension: Option<Placed<serde_json::Value>>,

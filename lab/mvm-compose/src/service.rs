@@ -83,10 +83,7 @@ pub(crate) fn read(
             .into_iter()
             .map(|(name, value, _)| (name, value.unwrap_or_default()))
             .collect(),
-        labels: assignments(reader, node, "labels")
-            .into_iter()
-            .map(|(name, value, node)| (name, node.placed(value.unwrap_or_default())))
-            .collect(),
+        labels: labels(reader, node),
         shm_size: reader.bytes(node, "shm_size"),
         memory: either(
             reader,
@@ -290,6 +287,23 @@ fn environment(reader: &mut Reader, node: &Node) -> BTreeMap<String, Option<Stri
         .map(|(name, value)| (name, Some(value)))
         .chain(own)
         .collect()
+}
+
+fn labels(reader: &mut Reader, node: &Node) -> BTreeMap<String, Placed<String>> {
+    let mut labels = BTreeMap::new();
+    for (file, entry) in reader.strings(node, "label_file") {
+        let (path, place, mut found) = (entry.resolve(&file), entry.place(), Variables::new());
+        // Stored inputs of earlier releases lack the file.
+        if path.exists() {
+            let scopes = [&*entry.source.variables];
+            dotenv::read(reader, &path, &place, Format::Compose, &scopes, &mut found);
+        }
+        labels.extend(found.into_iter().map(|(name, it)| (name, entry.placed(it))));
+    }
+    for (name, value, entry) in assignments(reader, node, "labels") {
+        labels.insert(name, entry.placed(value.unwrap_or_default()));
+    }
+    labels
 }
 
 pub(crate) fn links(reader: &mut Reader, node: &Node) -> Vec<Placed<(String, String)>> {

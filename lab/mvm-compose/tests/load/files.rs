@@ -74,7 +74,7 @@ fn an_override_file_follows_the_rules_of_each_key() {
 fn extended_and_included_files_keep_their_own_folders() {
     let project = Folder::new(&[
         ("compose.yaml", "include: [other/c.yaml]\nservices:\n  a: {extends: {file: base/b.yaml, service: b}, environment: {R: !reset null}, volumes: [./m:/m]}"),
-        ("base/b.yaml", "services:\n  c: {image: i, env_file: e, volumes: [./d:/d, ./m:/m]}\n  b: {extends: c, environment: {A: $SET, R: r}}"),
+        ("base/b.yaml", "services:\n  c: {image: i, env_file: e, label_file: e, volumes: [./d:/d, ./m:/m]}\n  b: {extends: c, environment: {A: $SET, R: r}}"),
         ("base/e", "E=1"),
         ("other/c.yaml", "services:\n  o: {image: $OWN, volumes: [./q:/q]}"),
         ("other/.env", "OWN=own"),
@@ -87,6 +87,7 @@ fn extended_and_included_files_keep_their_own_folders() {
     assert_eq!(included.image.value, "own");
     assert_eq!(bind_sources(included), [project.directory.join("other/q")]);
     assert_eq!(environment(extended), ["A=v", "E=1"]);
+    assert_eq!(extended.labels["E"].value, "1");
     assert_eq!(
         bind_sources(extended),
         [
