@@ -354,9 +354,6 @@ impl Spec {
     /// Returns why the topology no longer allows a saved fault, which a replay injects anyway.
     pub fn why_forbidden(&self, fault: &PlannedFault) -> Option<String> {
         let kind = fault.action.kind();
-        if let Some(name) = fault.from.iter().find(|name| self.sites.keeps_links(name)) {
-            return Some(format!("{name} is exempt (faults.exempt)"));
-        }
         let mut hit = self.sites.0.iter().filter(|site| site.is_hit_by(fault));
         // Operator faults are checked when the client has declared them.
         let site = hit.find(|site| !kind.is_operator_fault() && !site.kinds.contains(&kind))?;
@@ -448,8 +445,13 @@ fn choose_kinds(
             return Err(SpecError::Impossible(OmittedFault { kind, reason }));
         }
     }
-    // Any other saved fault happens again, even if it would no longer be drawn.
+    // Only an exemption rules out any other saved fault, even if it would no longer be drawn.
     for fault in schedule {
+        if let Some(name) = sites.exempt_from(fault) {
+            let kind = fault.action.kind();
+            let reason = format!("{name} is now exempt; an empty list in faults.exempt lifts that");
+            return Err(SpecError::Impossible(OmittedFault { kind, reason }));
+        }
         for name in &fault.machines {
             let site = sites.0.iter_mut().find(|site| site.machine == *name);
             site.ok_or_else(|| SpecError::Machine(name.clone()))?

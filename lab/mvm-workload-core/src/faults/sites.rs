@@ -130,13 +130,15 @@ impl Sites {
     pub(crate) fn allow(&self, fault: &PlannedFault) -> bool {
         let hit = self.0.iter().filter(|site| site.is_hit_by(fault));
         let allowed = hit.filter(|site| site.kinds.contains(&fault.action.kind()));
-        allowed.count() == fault.machines.len() && !fault.from.iter().any(|it| self.keeps_links(it))
+        allowed.count() == fault.machines.len() && self.exempt_from(fault).is_none()
     }
 
-    /// Returns whether a machine is exempt from network faults.
-    pub(crate) fn keeps_links(&self, machine: &str) -> bool {
-        self.machine(machine)
-            .is_some_and(|site| site.exemptions.contains(&Exemption::Network))
+    /// Returns a machine that a fault names, although it is exempt from it.
+    pub(crate) fn exempt_from(&self, fault: &PlannedFault) -> Option<&str> {
+        let covers = |class: &Exemption| class.covers(fault.action.kind());
+        let names = fault.machines.iter().chain(&fault.from);
+        let mut named = names.filter_map(|name| self.machine(name));
+        Some(&named.find(|it| it.exemptions.iter().any(covers))?.machine)
     }
 
     /// Returns why a kind can hit nothing, if that is so.
