@@ -19,9 +19,22 @@ fn project(server: &str, name: &str, command: &str) -> Project {
 
 #[test]
 fn faults_of_the_server_cut_the_traffic_of_commands() {
-    project(SERVER, "serial_driver_ping", "ping -c 1 -W 1 web")
+    let project = project(SERVER, "serial_driver_ping", "ping -c 1 -W 1 web");
+    project
         .run("mvm-ci test . --time 20s", 1)
         .has(r#""command serial_driver_ping exits with 0": false on client"#);
+    project.run(
+        r#"sed -i "s/kinds = /exempt.web = ['network'], &/" topology.toml"#,
+        0,
+    );
+    project
+        .run("mvm-ci replay --test .", 2)
+        .has("web is now exempt");
+}
+
+#[test]
+fn a_short_singleton_driver_meets_a_fault() {
+    project(SERVER, "singleton_driver_x", "true").run("mvm-ci test . --faults delay", 0);
 }
 
 #[test]
@@ -56,7 +69,6 @@ fn nothing_of_a_killed_driver_runs_beside_the_last_command() {
         ]";
     project.write("topology.toml", topology);
     let ran = project.run("mvm-ci test .", 0);
-    assert!(ran.0.contains("eventually_alone, for up to 2h"));
     let name = "command eventually_alone completes";
     assert_eq!(ran.property(name)["status"], "passed");
     assert!(!ran.0.contains(name), "a single run names only failures");
@@ -175,6 +187,18 @@ fn a_driver_that_shows_nothing_prevents_a_pass() {
     project(SERVER, "parallel_driver_stuck", "sleep 999")
         .run("mvm-ci test .", 3)
         .has("no driver completed");
+}
+
+#[test]
+fn a_power_loss_keeps_the_files_of_the_first_command_and_excuses_later_violations() {
+    let commands = "{name: first_x, machine: one, run: echo x >/kept}, \
+                    {name: serial_driver_x, machine: one, run: sleep 1}, \
+                    {name: eventually_x, machine: one, run: test ! -s /kept}";
+    let settings = format!("workload: {{command: [{commands}]}}");
+    container("sdk.jsonl", "", &settings)
+        .run("mvm-ci test . --faults power --time 1s", 3)
+        .has("command eventually_x exits with 0")
+        .has("may have destroyed files");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Keeps test commands from running during a fault that would interrupt them.
+//! Delays test commands, so that they meet the first faults, or miss one that would interrupt them.
 
 use std::time::Duration;
 
@@ -9,6 +9,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
 pub(crate) struct CommandGate {
+    /// Whether the degradations that begin a run are in force. A singleton driver waits for that.
+    pub(crate) has_faults: Watched<bool>,
     pub(super) is_closed: Watched<bool>,
     pub(super) has_running: Watched<bool>,
     has_given_up: Watched<bool>,

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
+    pin::pin,
     time::Duration,
 };
 
@@ -11,6 +12,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use mvm_clock::{Watched, sleep, timeout};
 use mvm_lab_core::{
     ExitStatus,
+    event::Event,
     scenario::{Failure, Outcome, Run},
 };
 use mvm_machine_core::status::Status;
@@ -39,6 +41,8 @@ const SUCCEEDS: (&str, Kind) = ("exits with 0", Kind::AlwaysOrUnreachable);
 const POLL: Duration = Duration::from_millis(500);
 /// The wait for drivers that have not completed in this run, unless they must.
 const GRACE: Duration = Duration::from_secs(60);
+/// After this time, a warning says which command the run waits for.
+const SLOW: Duration = Duration::from_secs(120);
 const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct CommandRunner<'a> {
@@ -110,6 +114,9 @@ impl<'a> CommandRunner<'a> {
 
     /// Runs drivers and `anytime_` commands. It must be polled until [`Self::finish`] returns.
     pub(crate) async fn drive(&self, gate: &CommandGate) -> Infallible {
+        if self.state.lock().schedule.has_singleton() {
+            gate.has_faults.wait_for(|has| *has).await;
+        }
         let mut running = FuturesUnordered::new();
         loop {
             while !gate.is_closed.get()
@@ -260,14 +267,22 @@ impl<'a> CommandRunner<'a> {
         let name = &self.commands[command].name;
         let limit = show(Duration::from_secs(allowed.as_secs())).to_string();
         let _status = Status::new(format!("waiting up to {limit} for {name}"));
-        self.run
-            .note(format!("running {name}, for up to {limit} (see {key})"));
+        self.run.note(format!("running {name}"));
         let attempts = async {
             while let Some(start) = self.next(true) {
                 self.execute(start).await;
             }
         };
-        if timeout(allowed, attempts).await.is_err() {
+        let mut attempts = pin!(timeout(allowed, attempts));
+        let ended = match timeout(SLOW, &mut attempts).await {
+            Ok(ended) => ended,
+            Err(_) => {
+                let text = format!("still waiting for {name}, up to {limit}; see {key}");
+                self.run.recorder.record(Event::Warning { text });
+                attempts.await
+            }
+        };
+        if ended.is_err() {
             return Err(Failure::new(
                 Code::TestError,
                 format!(

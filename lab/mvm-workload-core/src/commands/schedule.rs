@@ -128,6 +128,10 @@ impl Schedule {
         }
     }
 
+    pub(super) fn has_singleton(&self) -> bool {
+        matches!(self.drivers.commands[..], [one] if self.prefixes[one] == SingletonDriver)
+    }
+
     pub(super) fn is_closing(&self) -> bool {
         self.phase == Phase::Closing
     }

@@ -63,7 +63,8 @@ impl Templates {
         if templates.0.is_empty() {
             refuse_misplaced(run).await?;
             run.remark(format!(
-                "only the entrypoints and services ran, because no machine has {TEMPLATE_DIRECTORY}"
+                "only the entrypoints and services ran, because no machine has \
+                 {TEMPLATE_DIRECTORY}; checks that take longer than one run need a longer --time"
             ));
         }
         Ok((templates, gaps))

@@ -6,6 +6,8 @@ use std::time::Duration;
 pub const EPISODE: Duration = Duration::from_secs(30);
 /// A replay's `time` must stay within its range.
 const EPISODE_MAX: Duration = Duration::from_secs(12 * 3600);
+/// Without test commands, the long episode has at least this length, even in a short hunt.
+const ENTRYPOINTS_MIN: Duration = Duration::from_secs(120);
 /// Most bugs show in the first episodes, so this many draw no length.
 const ORDINARY_FIRST: u32 = 8;
 /// A cluster serves at least this many episodes, and this multiple of the time of its set-up.
@@ -19,6 +21,8 @@ pub struct Budget {
     pub spent: Duration,
     /// An episode that takes this long fails, so none is planned for more than a quarter of it.
     pub(crate) timeout: Option<Duration>,
+    /// Whether only entrypoints run. Nothing shows whether they have reached their checks.
+    pub(crate) has_only_entrypoints: bool,
     /// The sum of the observed schedules, and the time that they took with their waits.
     observed: (Duration, Duration),
     /// The length of the one long episode, once it is planned.
@@ -38,6 +42,8 @@ impl Budget {
 
     /// Notes how long a schedule took. Lengths vary only after this call.
     pub fn observe(&mut self, scheduled: Duration, took: Duration) {
+        // A singleton driver ends its schedule early, which says nothing about other templates.
+        let took = took.max(scheduled);
         self.observed = (self.observed.0 + scheduled, self.observed.1 + took);
     }
 
@@ -53,7 +59,9 @@ impl Budget {
         };
         let is_longer = |time: &Duration| *time >= EPISODE * 3 / 2;
         if self.long.is_none() && self.spent >= self.allowed / 3 {
-            self.long = fitting(2).filter(is_longer);
+            let overruns = self.has_only_entrypoints && self.timeout.is_none();
+            let least = ENTRYPOINTS_MIN * u32::from(overruns && self.spent < self.allowed);
+            self.long = fitting(2).map(|time| time.max(least)).filter(is_longer);
             return self.long;
         }
         let drawn = EPISODE * (1 << (random.trailing_zeros() / 2).min(10));
@@ -117,12 +125,21 @@ mod tests {
     }
 
     #[test]
+    fn entrypoints_get_a_long_episode_in_a_short_hunt() {
+        let mut budget = Budget::new(3 * EPISODE);
+        (budget.has_only_entrypoints, budget.spent) = (true, 2 * EPISODE);
+        budget.observe(EPISODE, EPISODE);
+        assert_eq!(budget.length(1, 1), Some(ENTRYPOINTS_MIN));
+    }
+
+    #[test]
     fn a_long_episode_that_ends_early_is_planned_again() {
         let mut budget = Budget::default();
         (budget.allowed, budget.spent) = (12 * EPISODE, 4 * EPISODE);
         assert_eq!(budget.length(1, 1), None);
-        budget.observe(EPISODE, EPISODE);
+        budget.observe(EPISODE, EPISODE / 10);
         let long = budget.length(2, 1).unwrap();
+        assert_eq!(long, 6 * EPISODE);
         assert_eq!(budget.length(3, 1), None);
         budget.note_early_end(long);
         budget.timeout = Some(2 * long);

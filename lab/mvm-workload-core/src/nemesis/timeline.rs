@@ -223,6 +223,7 @@ impl<'a> Nemesis<'a> {
         };
         let ended = try_join(beginning, ending).await;
         if let Traffic::Commands(own) = self.traffic {
+            own.gate.has_faults.set(true);
             own.gate.open();
         }
         self.traffic.set_load(Load::Normal);
@@ -233,6 +234,8 @@ impl<'a> Nemesis<'a> {
     }
 
     async fn follow(&mut self, endings: &EndingQueue<'_>) -> Outcome<ScheduleOutcome> {
+        /// A singleton driver waits for no later fault.
+        const OPENING_MS: u64 = 3000;
         // The recorded fault whose failover is awaited before the clock runs again.
         let mut deposed: Option<usize> = None;
         loop {
@@ -250,6 +253,13 @@ impl<'a> Nemesis<'a> {
                 .map(|(end_ms, _)| end_ms)
                 .or(next_start)
                 .unwrap_or(self.time_ms);
+            if let Traffic::Commands(own) = self.traffic {
+                // A cut or an outage must hit a driver that is at work.
+                let next = self.queue.front().map(|fault| fault.action.layer());
+                if ends.is_some() || next != Some(FaultLayer::Degradation) || due_ms > OPENING_MS {
+                    own.gate.has_faults.set(true);
+                }
+            }
             if due_ms > self.now_ms {
                 if let Some((place, pool)) = deposed.take().zip(self.traffic.clients()) {
                     self.await_failover(pool, place).await;

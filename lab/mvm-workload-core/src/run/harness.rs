@@ -79,6 +79,9 @@ impl Harness {
             reset_sdk_seeds(run).await;
             let found = Templates::find(run, named).await;
             let (templates, gaps) = found.inspect_err(|_| run.forget_formed(&inputs))?;
+            if let Source::Hunt(hunt) = &spec.request.source {
+                hunt.budget().has_only_entrypoints = templates.is_empty();
+            }
             let (requested, mut spec) = (spec, find_servers(run, spec, &templates).await?);
             spec.spare_command_files(requested, &templates.holders());
             Ok(Harness {
@@ -214,7 +217,7 @@ fn declares_services(machine: &Machine) -> bool {
         && !(machine.member().config.services.is_empty() && machine.declared_units().is_empty())
 }
 
-/// Leaves out the machines that only drive the system, unless no running machine would remain.
+/// Leaves out the machines that only drive the system, unless no target would remain.
 #[boxed]
 async fn find_servers(run: &Run, spec: &Spec, templates: &Templates) -> Outcome<Spec> {
     if !spec.section.servers.is_empty() {
@@ -233,7 +236,10 @@ async fn find_servers(run: &Run, spec: &Spec, templates: &Templates) -> Outcome<
             servers.push(name.clone());
         }
     }
-    let servers = if servers.is_empty() { running } else { servers };
+    let is_exempt = |name: &String| spec.sites.machine(name).is_some_and(|it| it.is_exempt());
+    if servers.iter().all(is_exempt) {
+        servers = running;
+    }
     Ok(spec.with_servers(servers)?)
 }
 

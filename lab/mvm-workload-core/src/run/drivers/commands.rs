@@ -42,9 +42,10 @@ use crate::{
 
 /// The least time for the commands after the faults, which retry until the system has recovered.
 const FINISH_TIMEOUT_MIN: Duration = Duration::from_secs(300);
-/// An `eventually_` command gets this multiple of the time for a recovery: two hours by default.
+/// An `eventually_` command gets this multiple of the time for a recovery, up to two hours.
 /// Some retry for an hour before they assert.
 const EVENTUALLY_FACTOR: u32 = 60;
+const EVENTUALLY_MAX: Duration = Duration::from_secs(2 * 3600);
 /// Faults are extended for at most this long to let a first driver complete.
 const SLOW_DRIVER: Duration = Duration::from_secs(180);
 
@@ -171,9 +172,9 @@ impl Driver for CommandDriver<'_> {
             if self.runner().has_commands() {
                 // A script's timeout would fail the run.
                 let most = self.requested.script_timeout().unwrap_or(Duration::MAX) / 4;
-                let eventually = most.min(faults.recovery * EVENTUALLY_FACTOR);
+                let eventually = EVENTUALLY_MAX.min(faults.recovery * EVENTUALLY_FACTOR);
                 let allowed = FINISH_TIMEOUT_MIN.max(recovery.allowed);
-                return self.runner().finish(allowed, eventually).await;
+                return self.runner().finish(allowed, eventually.min(most)).await;
             }
             if !faults.kinds.kinds.is_empty() {
                 // Their checks may need a healthy system, and nothing shows when they are done.
@@ -265,8 +266,9 @@ impl<'a> CommandDriver<'a> {
         let has_checked = self.run.properties().snapshot().checked_after_setup;
         if !runner.has_commands() && !has_checked && !self.has_new_result() {
             let text = "the run proves nothing: there are no test commands, and no program \
-                        reported the result of an assertion after the set-up; if that takes \
-                        longer, raise --time";
+                        reported the result of an assertion after the set-up. If that takes \
+                        longer, raise --time. If checks report only violations, or first passed \
+                        during the set-up, add a \"sometimes\" assertion after them";
             Some(match origin {
                 // A longer episode may close this gap.
                 Origin::Episode => Evidence::new(Code::MissingOperation, text).about("assertion"),
