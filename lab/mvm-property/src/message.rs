@@ -161,7 +161,7 @@ fn assertion(fields: &Value, text: &str) -> Result<Assertion, &'static str> {
         | Kind::AlwaysOrUnreachable
         | Kind::Sometimes
         | Kind::SometimesOrUnreachable => {
-            let condition = fields.get("condition").and_then(|it| truth(it, text));
+            let condition = truth(fields.get("condition"), text);
             Some(condition.ok_or("`condition` must be true or false")?)
         }
     };
@@ -189,23 +189,26 @@ fn assertion(fields: &Value, text: &str) -> Result<Assertion, &'static str> {
 }
 
 /// The SDKs of Python and JavaScript send any value, and count it as their language's `if` does.
-fn truth(condition: &Value, message: &str) -> Option<bool> {
+fn truth(condition: Option<&Value>, message: &str) -> Option<bool> {
     // A message names no language, but only JavaScript's SDK has its fields in this order.
     let is_javascript = || {
         let keys = ["id", "message", "location", "assert_type", "hit"];
         let places = keys.map(|key| message.find(&format!("\"{key}\":")));
         places[0].is_some() && places.is_sorted()
     };
-    Some(match condition {
-        Value::Null => false,
-        Value::Bool(is_true) => *is_true,
-        Value::Number(number) => number.as_f64() != Some(0.0),
-        // True for an SDK, but a shell script that has quoted its result means the opposite.
-        Value::String(text) if text.eq_ignore_ascii_case("false") => return None,
-        Value::String(text) => !text.is_empty(),
-        Value::Array(items) => !items.is_empty() || is_javascript(),
-        Value::Object(fields) => !fields.is_empty() || is_javascript(),
-    })
+    // JSON leaves out what is `undefined`.
+    Some(
+        match condition.or_else(|| is_javascript().then_some(&Value::Null))? {
+            Value::Null => false,
+            Value::Bool(is_true) => *is_true,
+            Value::Number(number) => number.as_f64() != Some(0.0),
+            // True for an SDK, but a shell script that has quoted its result means the opposite.
+            Value::String(text) if text.eq_ignore_ascii_case("false") => return None,
+            Value::String(text) => !text.is_empty(),
+            Value::Array(items) => !items.is_empty() || is_javascript(),
+            Value::Object(fields) => !fields.is_empty() || is_javascript(),
+        },
+    )
 }
 
 /// Makes a name or a path short and printable.

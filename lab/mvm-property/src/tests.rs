@@ -57,6 +57,7 @@ fn a_condition_counts_as_in_the_language_of_its_sdk() {
         "message": "p", "assert_type": "always", "location": {}}}"#;
     let javascript = r#"{"antithesis_assert":{"id":"p","message":"p","location":{},
         "assert_type":"always","hit":true,"condition":?}}"#;
+    let [missing, undefined] = [python, javascript].map(|it| it.replace("condition", "details"));
     let long = format!("[{}0] {}", "0,".repeat(9000), "9".repeat(400));
     let (passed, violated) = (Some(Status::Passed), Some(Status::Violated));
     for (message, conditions, expected) in [
@@ -66,6 +67,8 @@ fn a_condition_counts_as_in_the_language_of_its_sdk() {
         (python, long.as_str(), passed),
         (python, r#"False None 00 "false""#, None),
         (python, "", None),
+        (missing.as_str(), "1", None),
+        (undefined.as_str(), "1", violated),
         (javascript, "[] {}", passed),
         (javascript, r#"null 0 """#, violated),
     ] {
