@@ -188,7 +188,10 @@ impl<'a> Executor<'a> {
         let status = loop {
             tokio::select! {
                 biased;
-                _ = self.is_killing.wait_for(|is| *is), if !has_kill_begun => has_kill_begun = true,
+                _ = self.is_killing.wait_for(|is| *is), if !has_kill_begun => {
+                    has_kill_begun = true;
+                    self.run.properties().note_kill(machine.name());
+                }
                 () = &mut killing, if has_kill_begun && !was_killed => {
                     was_killed = true;
                     // A closed channel shows in the next event.
@@ -261,13 +264,14 @@ impl<'a> Executor<'a> {
 /// All are stopped first, so that none can crash or fail an assertion because another is gone.
 async fn kill_descendants(machine: &Machine, label: &str) {
     let mark = shell_line(&[format!("{MARK}={label}")]);
+    // One `grep` for all, since the machine may be busy. One that lacks `-z` ends lines at NUL.
     let script = format!(
         r#"cd /proc; found=1 all=
         while [ -n "$found" ]; do
             found=
-            for pid in [0-9]*; do
+            for file in $(for z in z ''; do grep -lsFx$z {mark} [0-9]*/environ; done); do
+                pid=${{file%/*}}
                 case $all in *" $pid "*) continue; esac
-                [ -e $pid/exe ] && tr '\0' '\n' <$pid/environ | grep -Fxq {mark} || continue
                 kill -STOP $pid -$pid; found=1 all=" $pid -$pid $all"
             done
         done
