@@ -50,7 +50,9 @@ impl Machine {
                 true => format!("{first}; systemd-cat -t mvm-ci -p notice echo {MARKER}"),
                 false => format!("{first}; echo '<2>mvm-ci: {MARKER}' >/dev/kmsg"),
             };
-            self.succeed(&command).await.is_ok() && has_arrived.wait_for(|has| *has).await
+            // The exit of a container kills the commands in it.
+            let send = || async { self.succeed(&command).await.is_ok() };
+            (send().await || send().await || send().await) && has_arrived.wait_for(|has| *has).await
         };
         timeout(allowed, synced).await.unwrap_or(false)
     }
