@@ -53,6 +53,8 @@ async fn has_templates(run: &Run) -> bool {
 
 async fn steps(run: &Run, commands: Option<Arc<Steps>>) -> Outcome {
     run.observer().begin_containers();
+    // Templates show only once programs run, and an edge that was given up stays so.
+    run.machines().for_each(|it| it.expect_thread_pauses());
     try_join_all(run.lab.routers().map(|router| router.start())).await?;
     let started = async {
         start_all(run).await?;
