@@ -91,6 +91,16 @@ impl PropertyLog {
         }
     }
 
+    /// The same for a message that dates from the set-up, and so shows no later check.
+    pub fn receive_from_setup(&self, source: &str, message: &[u8]) {
+        match Message::parse(message) {
+            Ok(Message::Assertion(it)) if !it.is_violation() => {
+                self.change(|state| _ = state.table.record(source, 0, it));
+            }
+            _ => self.receive(source, message),
+        }
+    }
+
     /// Returns a function that handles the next bytes of a stream of messages from `source`.
     pub fn receiver(&self, source: &str) -> impl FnMut(&[u8]) + use<> {
         let (log, source, mut lines) = (self.clone(), source.to_owned(), LineBuffer::default());

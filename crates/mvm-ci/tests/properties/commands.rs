@@ -116,7 +116,9 @@ services:
 fn a_harness_without_templates_needs_a_result() {
     let project = container("sdk.jsonl", "", "faults: {recovery: 4s}");
     project.run("mvm-ci test .", 0).has("--time or --for");
-    project.write("entrypoint", "exec sleep 999");
+    let early = r#"echo '{"antithesis_assert": {"message": "v", "assert_type": "always",' \
+        '"hit": true, "condition": true}}' >$ANTITHESIS_OUTPUT_DIR/check.jsonl; exec sleep 999"#;
+    project.write("entrypoint", early);
     project
         .run("mvm-ci test . --time 1s --no-setup-complete", 3)
         .has("the entrypoints get 1s")

@@ -89,7 +89,9 @@ impl RunObserver {
             _subscription,
         };
         if observer.denies(&[Code::Crash, Code::Exit]) {
-            observer.report_crashes();
+            for machine in &observer.machines {
+                machine.report_crashes_from_next_start();
+            }
         }
         observer
     }
@@ -126,13 +128,6 @@ impl RunObserver {
         detector.log.policy = policy;
         detector.set_patterns(section);
         detector.is_set_up = false;
-    }
-
-    /// Makes the machines that start from now on report the crashes of all processes.
-    pub fn report_crashes(&self) {
-        for machine in &self.machines {
-            machine.report_crashes_from_next_start();
-        }
     }
 
     /// Notes `setup_complete`. Crashes count from here, although the workload begins later.

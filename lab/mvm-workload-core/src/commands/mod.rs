@@ -11,6 +11,9 @@ mod schedule;
 mod templates;
 
 pub(crate) use self::{
-    catalog::read_catalogs, gate::CommandGate, output::read_output_files, runner::CommandRunner,
+    catalog::read_catalogs,
+    gate::CommandGate,
+    output::{mark_output_files, read_output_files},
+    runner::CommandRunner,
     templates::Templates,
 };

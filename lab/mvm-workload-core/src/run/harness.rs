@@ -24,7 +24,7 @@ use super::{
     status::with_wait_status,
 };
 use crate::{
-    commands::{Templates, read_catalogs, read_output_files},
+    commands::{Templates, mark_output_files, read_catalogs, read_output_files},
     spec::{Source, Spec},
 };
 
@@ -105,7 +105,8 @@ impl Harness {
 async fn set_up(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Duration> {
     let (began, allowed) = (Instant::now(), spec.section.setup);
     if named.is_empty() {
-        run.observer().report_crashes();
+        // The default test of containers has started them already.
+        join_all(Vec::from_iter(run.machines().map(|it| it.report_crashes()))).await;
     }
     try_join_all(run.lab.routers().map(|router| ports::start_if_off(router))).await?;
     try_join_all(run.machines().map(|machine| ports::start_if_off(machine))).await?;
@@ -127,6 +128,7 @@ async fn set_up(run: &Run, spec: &Spec, named: &[TestCommand]) -> Outcome<Durati
         };
         ended?;
         run.observer().end_setup();
+        mark_output_files(run).await;
     } else if !spec.request.is_prepared {
         until_ready(run).await?;
     }
