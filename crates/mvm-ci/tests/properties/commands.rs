@@ -215,3 +215,14 @@ fn a_hunt_kills_between_commands_to_reach_the_finally_command() {
             .has("command finally_x exits with 0");
     }
 }
+
+#[test]
+fn wall_clocks_continue_from_a_checkpoint() {
+    let project = Project::new();
+    let topology = "machines.one = {}
+        workload.command = [{ name = 'singleton_driver_x', machine = 'one', run = 'false' }]";
+    project.write("topology.toml", topology);
+    let [_, second] = [(); 2].map(|()| project.run("mvm-ci test . --faults none", 1).0);
+    assert!(second.contains("restored"), "{second}");
+    assert!(!second.contains("wall clocks jump"), "{second}");
+}
