@@ -30,9 +30,11 @@ pub struct SocketMessage {
 pub enum SocketEvent {
     /// From the lab: the content replies to a lookup of a socket that this user and group bound.
     Lookup((u32, u32)),
+    /// From the lab: the content replies to a lookup of another machine's named pipe.
+    Pipe,
     /// From the lab: the peer has stopped.
     Gone,
-    /// To the lab: a program used the socket in a way that cannot be relayed.
+    /// To the lab: a program used the node in a way that cannot be relayed.
     Unsupported,
     /// Asks for `State`.
     Probe,
@@ -53,6 +55,17 @@ pub enum SocketEvent {
 }
 
 impl SocketMessage {
+    /// Encodes a message of the lab itself.
+    pub fn of_lab(peer: BootId, node: u64, event: SocketEvent, content: &[u8]) -> Vec<u8> {
+        Self {
+            peer,
+            node,
+            stream: 0,
+            event,
+        }
+        .encode(event, content)
+    }
+
     /// Encodes a message with this address.
     pub fn encode(self, event: SocketEvent, content: &[u8]) -> Vec<u8> {
         let header = postcard::to_stdvec(&Self { event, ..self }).expect("numbers can be encoded");

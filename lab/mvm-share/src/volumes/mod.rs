@@ -53,8 +53,8 @@ pub type MachineId = usize;
 pub enum Observation {
     /// The machine wrote a file that is neither a log nor a certificate.
     Data,
-    /// It looked up a named pipe of another machine.
-    ForeignPipe,
+    /// It used a Unix socket or a named pipe in a way that cannot be relayed.
+    Unrelayed,
     /// It wrote a mapped page back, although another machine had changed the file meanwhile.
     MappingConflict,
     /// The volumes had no room.
@@ -63,8 +63,6 @@ pub enum Observation {
     HostError,
     /// It opened a database's shared memory while another machine had it open.
     SharedMemory,
-    /// It used a Unix socket in a way that cannot be relayed.
-    UnrelayedSocket,
 }
 
 /// The shared volumes of a lab. The first component of a path names a volume.

@@ -217,15 +217,20 @@ fn a_request_that_a_checkpoint_interrupts_is_executed_once() {
 fn uses_that_need_one_kernel_are_noticed() {
     let (_folder, volumes, [mut a, mut b]) = two_kernels();
     a.ask(MKNOD, ROOT, &[words(&[0o010_777, 0, 0, 0]), text("pipe")]);
-    b.ask(READDIR, ROOT, &[longs(&[0, 0, 32])]);
+    let entry = a.ask(LOOKUP, ROOT, &[text("pipe")]);
+    b.send(LOOKUP, ROOT, &text("pipe"));
+    let address = b.socket_message();
+    let alias = text(&format!("socket:{}", address.node));
+    assert_eq!(b.ask(LOOKUP, ROOT, &[alias]), entry);
+    assert_eq!(volumes.observations(1), []);
+    b.tell(address, SocketEvent::Unsupported);
     assert_eq!(a.read(), b.read());
     for kernel in [&mut a, &mut b] {
-        kernel.ask(LOOKUP, ROOT, &[text("pipe")]);
         kernel.send_write(0, [1, 0], b"a mapped page");
     }
     assert_eq!(volumes.observations(0), []);
     let expected = [
-        (Observation::ForeignPipe, "/v/pipe".to_owned()),
+        (Observation::Unrelayed, "/v/pipe".to_owned()),
         (Observation::MappingConflict, "/v/f".to_owned()),
     ];
     assert_eq!(volumes.observations(1), expected);
@@ -249,8 +254,6 @@ fn a_socket_leads_to_its_machine_until_that_stops() {
     b.tell(address, SocketEvent::Probe);
     assert_eq!(b.socket_message().event, SocketEvent::Gone);
     assert_eq!(volumes.observations(1), []);
-    b.tell(address, SocketEvent::Unsupported);
-    assert_eq!(volumes.observations(1)[0].0, Observation::UnrelayedSocket);
 }
 
 #[test]

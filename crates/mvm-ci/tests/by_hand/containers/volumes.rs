@@ -26,6 +26,7 @@ fn shared_files_have_owners_locks_and_mappings() {
         "services:
   a: { image: image.tar, command: sleep 1000000, volumes: ['v:/v', './host:/host', './sockets:/bin/sockets:ro', './probe:/bin/probe:ro'] }
   b: { image: image.tar, command: sleep 1000000, user: app, volumes: ['v:/store', 'v:/ro:ro', './sockets:/bin/sockets:ro', './host/file:/file', './probe:/bin/probe:ro'] }
+  c: { image: image.tar, command: sleep 1000000, volumes: ['v:/v'] }
 volumes: { v: {} }",
     );
     project.write("host/file", "host\n");
@@ -35,8 +36,9 @@ volumes: { v: {} }",
         &said,
         &[
             "all steps are done",
-            "a used the Unix socket \"/v/datagram\"",
-            "b used the Unix socket \"/ro/socket\"",
+            "a used the socket or pipe \"/v/datagram\"",
+            "b used the socket or pipe \"/ro/socket\"",
+            "c used the socket or pipe \"/v/pipe\"",
         ],
     );
     assert_eq!(

@@ -166,13 +166,10 @@ fn describe(machine: &str, observation: Observation, path: &str) -> String {
              to test them, give its data a volume of its own, or use --without for the other \
              services that mount it"
         ),
-        Observation::ForeignPipe => format!(
-            "{machine} looked up {path}, a named pipe of another service; pipes work only within \
-             one kernel, and each service has its own, so use a Unix stream socket or TCP"
-        ),
-        Observation::UnrelayedSocket => format!(
-            "{machine} used the Unix socket {path} in a way that works only within one kernel; \
-             between services, use at most 4096 stream connections, and pass no descriptors"
+        Observation::Unrelayed => format!(
+            "{machine} used the socket or pipe {path} in a way that works only within one kernel; \
+             between services, use stream sockets, with at most 4096 connections and no passed \
+             descriptors"
         ),
         Observation::MappingConflict => format!(
             "{machine} wrote {path} through a mapping while another service changed it; machines \

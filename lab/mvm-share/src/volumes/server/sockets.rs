@@ -26,7 +26,7 @@ impl VolumeServer {
                 node,
                 ..Call::default()
             };
-            self.observe(call, Observation::UnrelayedSocket);
+            self.observe(call, Observation::Unrelayed);
         } else if !self.is_running(peer) {
             self.tell_gone(machine, peer);
         } else if self.guests[peer.0].link.backlog_bytes() <= crate::volumes::BACKLOG_BYTES_MAX {
@@ -51,34 +51,26 @@ impl VolumeServer {
         }
     }
 
-    /// For a socket of another machine, the reply goes to the agent's relay instead of the kernel.
+    /// For a socket or a pipe of another machine, the reply goes through the agent's relay.
     pub(super) fn look_up(&mut self, call: Call, name: &[u8]) -> Result<Option<FuseReply>, Errno> {
         let (own, alias) = (self.boot_id(call.machine), aliased_node(call, name));
         let node = alias.map_or_else(|| self.tree.find((call.node, name)), Ok)?;
         let (reply, inode) = (self.entry(call, node)?, self.tree.get(node)?);
-        match (inode.file_type(), inode.holder) {
-            (_, Some((holder, _))) if holder == own => {}
-            _ if alias.is_some() => return Err(Errno::NOENT),
-            (FileType::Socket, Some((peer, user))) => {
-                let event = SocketEvent::Lookup(user);
-                let header = SocketMessage {
-                    peer,
-                    node,
-                    stream: 0,
-                    event,
-                };
-                let message = header.encode(event, &fuse::message(call.unique, Ok(reply)));
-                self.guests[call.machine].link.push(message);
-                return Ok(None);
+        let (peer, event) = match (inode.file_type(), inode.holder, alias) {
+            (FileType::Socket, Some((peer, _)), Some(_)) if peer != own => {
+                return Err(Errno::NOENT);
             }
-            // The kernel opens a pipe by itself, so the lookup is the only trace.
-            (FileType::Fifo, Some((holder, _))) if self.is_running(holder) => {
-                self.observe(Call { node, ..call }, Observation::ForeignPipe);
+            (FileType::Socket, Some((peer, user)), None) if peer != own => {
+                (peer, SocketEvent::Lookup(user))
             }
-            (FileType::Fifo, _) => self.tree.get_mut(node)?.holder = Some((own, call.user)),
-            _ => {}
-        }
-        Ok(Some(reply))
+            // Only the guest sees whether it is opened. With `own`, the watch outlasts the peer.
+            (FileType::Fifo, Some((peer, _)), None) if peer.0 != own.0 => (own, SocketEvent::Pipe),
+            _ => return Ok(Some(reply)),
+        };
+        let reply = fuse::message(call.unique, Ok(reply));
+        let message = SocketMessage::of_lab(peer, node, event, &reply);
+        self.guests[call.machine].link.push(message);
+        Ok(None)
     }
 
     /// Creates a file. For an alias it returns the existing socket, which the kernel then binds.
@@ -100,14 +92,8 @@ impl VolumeServer {
     }
 
     fn tell_gone(&mut self, machine: MachineId, peer: BootId) {
-        let event = SocketEvent::Gone;
-        let header = SocketMessage {
-            peer,
-            node: 0,
-            stream: 0,
-            event,
-        };
-        self.guests[machine].link.push(header.encode(event, &[]));
+        let message = SocketMessage::of_lab(peer, 0, SocketEvent::Gone, &[]);
+        self.guests[machine].link.push(message);
     }
 }
 

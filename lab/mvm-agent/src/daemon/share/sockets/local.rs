@@ -2,6 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
+use rustix::fs::{self, Mode, OFlags, inotify};
 use rustix::io::{Errno, Result};
 use rustix::net::{self, AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::process::{Gid, Uid};
@@ -44,8 +45,21 @@ pub(super) fn probe(node: u64) -> Option<SocketType> {
     Some(SocketType::DGRAM)
 }
 
+/// Returns a named pipe's ends, without which an `open` would block unseen, and a descriptor that
+/// becomes readable at the next `open`.
+pub(super) fn watch_pipe(node: u64) -> Result<[OwnedFd; 2]> {
+    let ends = fs::open(path(node), OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?;
+    let watch = inotify::init(inotify::CreateFlags::CLOEXEC)?;
+    inotify::add_watch(&watch, path(node), inotify::WatchFlags::OPEN)?;
+    Ok([ends, watch])
+}
+
+fn path(node: u64) -> String {
+    format!("{SHARED_VOLUMES}/{SOCKET_ALIAS}{node}")
+}
+
 fn alias(node: u64) -> Result<SocketAddrUnix> {
-    SocketAddrUnix::new(format!("{SHARED_VOLUMES}/{SOCKET_ALIAS}{node}"))
+    SocketAddrUnix::new(path(node))
 }
 
 /// Sets the ids that `SO_PEERCRED` reports, for this thread alone. It keeps its capabilities.

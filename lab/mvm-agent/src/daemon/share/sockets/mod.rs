@@ -33,7 +33,7 @@ pub(super) struct SocketRelay<'a> {
     kernel: File,
     send: &'a dyn Fn(Vec<u8>),
     lookups: Vec<HeldLookup>,
-    /// They stand in for the sockets of other machines.
+    /// They stand in for the sockets of other machines, and as `RAW` for their pipes.
     listeners: Vec<(SocketMessage, SocketType, OwnedFd)>,
     streams: Vec<RelayedStream>,
     last_stream: u64,
@@ -109,6 +109,16 @@ impl<'a> SocketRelay<'a> {
                     self.tell(address, SocketEvent::Probe);
                     self.lookups.push(lookup);
                 }
+            }
+            SocketEvent::Pipe => {
+                if self.listeners.iter().all(|it| it.0.node != node) {
+                    let listener = |it| (address, SocketType::RAW, it);
+                    match local::watch_pipe(node) {
+                        Ok(both) => self.listeners.extend(both.map(listener)),
+                        Err(_) => self.tell(address, SocketEvent::Unsupported),
+                    }
+                }
+                let _ = self.kernel.write_all(content);
             }
             SocketEvent::Probe => {
                 let mut kind = local::probe(node);
