@@ -253,7 +253,7 @@ mod tests {
         put(
             "workload.json",
             r#"{"broken":"crash","spans_ms":[[1000,null],[2000,null]],"faults":[
-                {"fault":"client-cut","machines":["n1"]},{"fault":"client-cut","machines":["n2"]}]}"#,
+                {"fault":"client-cut","machines":["n1"]},{"fault":"thread-pause","machines":["n2"]}]}"#,
         );
         let mut verdict = serde_json::json!({"verdict": "failed", "exits": [{
             "machine": "n1", "service": "db", "at_ms": 20_000_000, "status": "signal 6",
@@ -267,7 +267,7 @@ mod tests {
         let cause = likely_cause(folder.path()).unwrap();
         expect_test::expect![[r"
             likely cause, at 1.0 s: n1: requests of clients are lost
-            in force since 2.0 s: n2: requests of clients are lost
+            in force since 2.0 s: n2: instrumented threads pause
             log lines near the failure at 20000.000 s:
              19997.000 s  n1-db | <␛
              19998.000 s  n1-db | <␛

@@ -50,7 +50,8 @@ impl Workload {
         &self.file["coverage"]
     }
 
-    /// What no event of the lab has: the cuts of clients, and the time from a kill to its restart.
+    /// What no event of the lab has: cuts of clients, thread pauses, and the time from a kill to
+    /// its restart.
     pub(crate) fn bands(&self) -> impl Iterator<Item = Band> {
         let faults = elements(&self.file["faults"])
             .iter()
@@ -59,6 +60,7 @@ impl Workload {
             let (what, kind, row) = match (fault["fault"].as_str()?, fault["replies"] == true) {
                 ("client-cut", true) => ("replies to clients are lost", Kind::Cut, "client cut"),
                 ("client-cut", false) => ("requests of clients are lost", Kind::Cut, "client cut"),
+                ("thread-pause", _) => ("instrumented threads pause", Kind::Inside, "thread pause"),
                 ("kill", _) => (
                     "killed, and not yet restarted by the lab",
                     Kind::Machine,
