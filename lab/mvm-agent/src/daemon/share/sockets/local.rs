@@ -48,10 +48,17 @@ pub(super) fn probe(node: u64) -> Option<SocketType> {
 /// Returns a named pipe's ends, without which an `open` would block unseen, and a descriptor that
 /// becomes readable at the next `open`.
 pub(super) fn watch_pipe(node: u64) -> Result<[OwnedFd; 2]> {
-    let ends = fs::open(path(node), OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?;
+    let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::NONBLOCK;
+    let ends = fs::open(path(node), flags, Mode::empty())?;
     let watch = inotify::init(inotify::CreateFlags::CLOEXEC)?;
     inotify::add_watch(&watch, path(node), inotify::WatchFlags::OPEN)?;
     Ok([ends, watch])
+}
+
+/// Takes an event, and returns whether it only says that a watched pipe was removed.
+pub(super) fn is_removal(watch: &OwnedFd) -> bool {
+    let mut event = [0_u8; 16];
+    rustix::io::read(watch, &mut event).is_ok() && event[4..8] == libc::IN_IGNORED.to_ne_bytes()
 }
 
 fn path(node: u64) -> String {

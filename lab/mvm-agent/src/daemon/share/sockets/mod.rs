@@ -256,9 +256,12 @@ impl<'a> SocketRelay<'a> {
 
     /// Listeners of other types than streams exist only to notice their use.
     fn accept(&mut self, index: usize) -> Result<()> {
-        let (mut address, SocketType::STREAM, ref listener) = self.listeners[index] else {
-            return Err(Errno::PROTOTYPE);
-        };
+        let (mut address, kind, ref listener) = self.listeners[index];
+        match kind {
+            SocketType::STREAM => {}
+            SocketType::RAW if local::is_removal(listener) => return Ok(()),
+            _ => return Err(Errno::PROTOTYPE),
+        }
         let socket = net::accept_with(listener, local::FLAGS)?;
         let client = net::sockopt::socket_peercred(&socket)?;
         let user = (client.uid.as_raw(), client.gid.as_raw());
