@@ -278,6 +278,13 @@ impl Machine {
         if let Some(file) = self.own_memory().await? {
             spec.memory = Memory::Own(file);
         }
+        let ahead = jiff::SignedDuration::from_micros(self.common.wall_time.lock().ahead_us());
+        if !ahead.is_zero() && !mvm_clock::is_simulated() {
+            // Early units read the clock before the lab sets it.
+            let now = jiff::Timestamp::UNIX_EPOCH + mvm_clock::unix_time() + ahead;
+            let base = now.strftime("base=%Y-%m-%dT%H:%M:%S").to_string();
+            spec.qemu_options.splice(..0, ["-rtc".to_owned(), base]);
+        }
         let booting = Booting::launch(spec, sockets).await?;
         booting
             .ready(self.common.boot_timeout)
