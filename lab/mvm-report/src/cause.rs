@@ -11,6 +11,8 @@ const LINES_BEFORE: usize = 4;
 const LINES_AFTER: usize = 2;
 /// Enough for three servers. With more, the nearest lines stay.
 const LINES_MAX: usize = 18;
+/// The lab writes this to consoles itself.
+const JOURNAL_MARKER: &str = "the journal is complete up to here";
 
 /// The key `likely_cause` of `verdict.json`. It is displayed as lines that are safe for a terminal.
 #[derive(Debug, Deserialize, Serialize)]
@@ -55,7 +57,8 @@ impl LikelyCause {
     /// Adds the lines of a log that are near the failure. Returns whether it has any with a time.
     pub(crate) fn add_log(&mut self, file: &str, log: &str) -> bool {
         let (failure, mut near) = (self.failure_at_ms, VecDeque::new());
-        let mut lines = log.lines().filter_map(split_time).peekable();
+        let lines = log.lines().filter(|line| !line.ends_with(JOURNAL_MARKER));
+        let mut lines = lines.filter_map(split_time).peekable();
         let has_times = lines.peek().is_some();
         // Times in logs are rounded to milliseconds.
         while let Some(line) = lines.next_if(|(at_ms, _)| *at_ms <= failure + 0.5) {

@@ -261,6 +261,8 @@ mod tests {
         }]});
         put("verdict.json", &verdict.to_string());
         let log = String::from_iter((0..40_000).map(|second| format!("[{second}.000] <\x1b\n")));
+        let marker = "[20000.000] mvm-ci: the journal is complete up to here\n[20001.";
+        let log = log.replace("[20001.", marker);
         for name in ["n1-db.log", "n1-console.log", "client-0.log"] {
             put(name, &log);
         }
