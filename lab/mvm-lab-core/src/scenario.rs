@@ -261,6 +261,8 @@ impl Run {
     pub(crate) async fn settle(&self, outcome: Outcome) -> Outcome {
         let Err(failure) = outcome else {
             self.observer.after_success().await;
+            let has_failed = self.conclusion().verdict() == Verdict::Failed;
+            self.observer.check_volumes(has_failed).await;
             return Ok(());
         };
         // The error of a workload has its doubts already.
@@ -275,6 +277,9 @@ impl Run {
         let at_ms = failure
             .at_ms
             .unwrap_or(milliseconds(self.recorder.elapsed()));
+        if failure.code != Code::Interrupted {
+            self.observer.check_volumes(true).await;
+        }
         Err(self.observer.after_failure(failure.at(at_ms)).await)
     }
 

@@ -392,6 +392,31 @@ impl RunObserver {
         failure
     }
 
+    /// Looks for the limits of shared volumes that no request shows.
+    #[boxed]
+    pub async fn check_volumes(&self, has_failed: bool) {
+        let volumes = self.machines.iter().find_map(|it| it.volumes());
+        let Some((volumes, _)) = volumes.filter(|_| self.is_on()) else {
+            return;
+        };
+        let asked = self
+            .machines
+            .iter()
+            .map(|it| timeout(DIAGNOSIS_TIMEOUT, it.volume_descriptors()));
+        let answers = join_all(asked).await.into_iter().flatten();
+        let mut lines = Vec::from_iter(answers.flatten().flatten());
+        let detector = self.detector.lock();
+        match detector.log.phase {
+            // The services have become ready without the events.
+            Phase::Containers if !has_failed => lines.retain(|it| !it.1.starts_with("inotify")),
+            // Only a script can rely on a second run of a one-shot service.
+            Phase::Script if !detector.has_workload => self.all().for_each(|it| it.check_copies()),
+            _ => {}
+        }
+        drop(detector);
+        volumes.check_descriptors(&lines, has_failed);
+    }
+
     /// Collects the last observations of steps that have ended well.
     #[boxed]
     pub(crate) async fn after_success(&self) {

@@ -63,6 +63,12 @@ pub enum Observation {
     HostError,
     /// It opened a database's shared memory while another machine had it open.
     SharedMemory,
+    /// It watches something that another machine has changed.
+    MissedEvent,
+    /// It has an exclusive lock of a directory that another machine has locked too.
+    FolderLock,
+    /// Another machine changed files after it had copied them.
+    StaleCopy,
 }
 
 /// The shared volumes of a lab. The first component of a path names a volume.
@@ -183,6 +189,20 @@ impl SharedVolumes {
         self.state.lock().server.guests[machine]
             .observations
             .clone()
+    }
+
+    /// Observes the watches and locks in lines of `fdinfo` files. A watcher that has looked again
+    /// by itself counts only in a run that has failed.
+    pub fn check_descriptors(&self, lines: &[(MachineId, String)], has_failed: bool) {
+        self.state
+            .lock()
+            .server
+            .check_descriptors(lines, has_failed);
+    }
+
+    /// Observes whether the source of a machine's copy has changed.
+    pub fn check_copy(&self, machine: MachineId, target: &Path) {
+        self.state.lock().server.check_copy(machine, target);
     }
 
     /// Begins a session, which continues the machine's previous one unless it has ended since.

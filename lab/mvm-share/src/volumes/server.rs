@@ -1,6 +1,7 @@
 //! Executes the FUSE requests of all machines on the shared volumes.
 
 mod sockets;
+mod unseen;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -95,9 +96,11 @@ impl VolumeServer {
             unique,
             user,
         };
-        let reply = request
-            .operation
-            .and_then(|operation| self.execute(call, operation));
+        let reply = request.operation.and_then(|operation| {
+            let events = self.events(node, &operation);
+            self.execute(call, operation)
+                .inspect(|_| self.note_events(call, events))
+        });
         match reply {
             Err(Errno::NOSPC) => self.observe(call, Observation::Full),
             Err(Errno::IO) => self.observe(call, Observation::HostError),

@@ -347,3 +347,36 @@ fn malformed_requests_cause_no_panic() {
         }
     }
 }
+
+#[test]
+fn watches_and_copies_miss_only_later_changes_of_others() {
+    let (_folder, volumes, [mut a, mut b]) = two_kernels();
+    let watch = [(0, format!("inotify wd:1 ino:{:x} sdev:1f mask:2", a.node))];
+    let count = |has_failed| {
+        volumes.check_descriptors(&watch, has_failed);
+        volumes.observations(0).len()
+    };
+    b.write(0, b"early").unwrap();
+    a.write(0, b"own").unwrap();
+    assert_eq!(count(true), 0);
+    b.write(0, b"polled").unwrap();
+    a.open("f");
+    a.read();
+    volumes.check_copy(0, "/v".as_ref());
+    assert_eq!([count(false), count(true)], [0, 1]);
+    a.write(0, b"missed").unwrap();
+    volumes.check_descriptors(&[(1, watch[0].1.clone())], false);
+    volumes.check_copy(1, "/v".as_ref());
+    let found = Vec::from_iter(volumes.observations(1).into_iter().map(|it| it.0));
+    assert_eq!(found, [Observation::MissedEvent, Observation::StaleCopy]);
+}
+
+#[test]
+fn locks_of_a_directory_conflict_between_machines() {
+    for (kind, other, expected) in [("READ", 1, 0), ("WRITE", 0, 0), ("WRITE", 1, 1)] {
+        let (_folder, volumes, _) = two_kernels();
+        let line = format!("lock:\t1: FLOCK  ADVISORY  {kind} 1 00:1f:1 0 EOF");
+        volumes.check_descriptors(&[(0, line.clone()), (other, line)], false);
+        assert_eq!(volumes.observations(0).len(), expected);
+    }
+}

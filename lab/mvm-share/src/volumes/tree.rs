@@ -57,6 +57,14 @@ pub(super) struct Inode {
     pub(super) cached_by: BTreeSet<MachineId>,
     pub(super) stale_pages: StalePages,
     pub(super) writers: BTreeMap<MachineId, FileUse>,
+    pub(super) missed: BTreeMap<MachineId, MissedEvents>,
+}
+
+/// Masks of the `inotify` events that other machines have caused since a machine used an inode.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct MissedEvents {
+    pub(super) since_first_use: u64,
+    pub(super) since_last_use: u64,
 }
 
 impl Inode {

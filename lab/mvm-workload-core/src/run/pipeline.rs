@@ -198,6 +198,7 @@ impl Pipeline<'_> {
         results::complete_times(run, nemesis);
         let is_complete = self.is_complete && !traffic.is_decided() && !has_harm(run);
         let mut summary = self.driver.check(nemesis, is_complete).await;
+        run.observer().check_volumes(has_harm(run)).await;
         if is_complete && !has_harm(run) {
             fault_gaps::find(&self.faults)
                 .into_iter()

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
+#include <sys/inotify.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -12,6 +13,11 @@
 int main(int argc, char **argv) {
     long number = argc > 3 ? atol(argv[3]) : 0;
     if (IS("open-as")) return setuid(number) || open(argv[2], O_RDONLY) < 0;
+    if (IS("watch")) {
+        assert(inotify_add_watch(inotify_init(), argv[2], IN_CREATE) >= 0);
+        assert(!flock(open(argv[2], O_RDONLY), LOCK_EX));
+        return fork() ? 0 : pause();
+    }
     int file = open(argv[2], O_RDWR | O_CREAT, 0666);
     assert(file >= 0);
     if (IS("try")) return lockf(file, F_TLOCK, 0) && flock(file, LOCK_EX | LOCK_NB);

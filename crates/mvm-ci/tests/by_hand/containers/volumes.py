@@ -45,4 +45,9 @@ b.wait_until_succeeds("probe try /store/lock")
 
 b.wait_for_file("/ended")
 b.succeed("sockets refused /ro/socket")
+
+b.succeed("mkdir /store/watched; cp /bin/probe /store/probe")
+b.succeed("probe watch /store/watched >/dev/null 2>&1")
+c.succeed("/v/probe watch /v/watched >/dev/null 2>&1")
+b.succeed("touch /store/watched/new")
 print("all steps", "are done")

@@ -36,6 +36,8 @@ volumes: { v: {} }",
         &said,
         &[
             "all steps are done",
+            "c watches \"/v/watched\"",
+            "both locked the directory \"/v/watched\"",
             "a used the socket or pipe \"/v/datagram\"",
             "b used the socket or pipe \"/ro/socket\"",
             "c used the socket or pipe \"/v/pipe\"",

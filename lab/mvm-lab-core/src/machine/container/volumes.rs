@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use mvm_agent::container::{DIVERGED_FILE, JOIN};
+use mvm_agent::container::{DIVERGED_FILE, JOIN, SHARED_VOLUMES, TOOLS};
 use mvm_share::{MachineId, Observation, SharedVolumes, VolumeSession};
 use mvm_text::quoted;
 use mvm_topology::{Content, SharedMount};
@@ -45,6 +45,32 @@ impl Machine {
     pub(crate) async fn diverged_copy(&self) -> Option<String> {
         self.volumes()?;
         self.read_file(DIVERGED_FILE).await.ok()?
+    }
+
+    /// Returns the lines of `fdinfo` files about watches and locks in served volumes.
+    pub(crate) async fn volume_descriptors(&self) -> Option<Vec<(MachineId, String)>> {
+        let (_, id) = self.volumes().filter(|_| !self.has_stalled_disk())?;
+        let mut mounts = self.container()?.config.shared_mounts.values();
+        mounts.find(|it| !it.is_copy).and(self.awake_agent().ok())?;
+        let command = format!(
+            r#"PATH={TOOLS}; set -- $(grep ' {SHARED_VOLUMES} ' /proc/self/mountinfo)
+            printf -v ours 'sdev:%x |FLOCK.* 00:%02x:' ${{3#0:}} ${{3#0:}}
+            echo /proc/[0-9]*/fdinfo/* | xargs grep -Ehs "$ours""#
+        );
+        let output = self.execute(&command).await.ok()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        Some(text.lines().map(|line| (id, line.to_owned())).collect())
+    }
+
+    /// Observes the stale copies of a server.
+    pub(crate) fn check_copies(&self) {
+        if let Some(((volumes, id), own)) = self.volumes().zip(self.container())
+            && !own.config.is_one_shot
+        {
+            for (target, _) in own.config.shared_mounts.iter().filter(|it| it.1.is_copy) {
+                volumes.check_copy(id, target.as_ref());
+            }
+        }
     }
 
     /// Returns the limits of shared volumes that the machine has met, and that Docker lacks.
@@ -147,7 +173,7 @@ impl Machine {
             .collect()
     }
 
-    fn volumes(&self) -> Option<(&Arc<SharedVolumes>, MachineId)> {
+    pub(crate) fn volumes(&self) -> Option<(&Arc<SharedVolumes>, MachineId)> {
         self.container()?.config.shared_mounts.first_key_value()?;
         let id = self
             .common
@@ -159,7 +185,10 @@ impl Machine {
 }
 
 fn describe(machine: &str, observation: Observation, path: &str) -> String {
-    let path = quoted(path);
+    let path = match path {
+        "" => "a removed file".to_owned(),
+        _ => quoted(path).to_string(),
+    };
     match observation {
         Observation::Data => format!(
             "{machine} writes {path} on a shared volume, which power and disk faults do not reach; \
@@ -178,6 +207,18 @@ fn describe(machine: &str, observation: Observation, path: &str) -> String {
         Observation::SharedMemory => format!(
             "{machine} and another service have opened {path}, the shared memory of a database; \
              machines share no memory, so only one service at a time can use that database"
+        ),
+        Observation::MissedEvent => format!(
+            "{machine} watches {path}, which another service has changed; inotify works only \
+             within one machine, so make the program poll"
+        ),
+        Observation::FolderLock => format!(
+            "{machine} and another service have both locked the directory {path}; between \
+             machines, only locks of files exclude"
+        ),
+        Observation::StaleCopy => format!(
+            "{machine} has a copy of {path}, and missed a later change by a one-shot service; \
+             give that x-mvm-ci: {{once: true}}, or depend on it with service_started"
         ),
         Observation::Full => format!(
             "{machine} could not write {path}, because the shared volumes are full; they hold a \

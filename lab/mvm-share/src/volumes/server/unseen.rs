@@ -1,0 +1,118 @@
+//! Finds the changes that a watch or a copy has missed, and conflicting locks of directories.
+//!
+//! FUSE reports neither watches nor such locks, so they come from the guests' `fdinfo` files.
+
+use super::{Call, FuseOperation, MachineId, Observation, VolumeServer};
+
+/// The `inotify` events about content and attributes, about entries, and about a removal.
+const CONTENT: u64 = 0x00e;
+const ENTRIES: u64 = 0x3c0;
+const REMOVAL: u64 = 0x404;
+
+impl VolumeServer {
+    /// Returns the nodes for which an operation causes events if it succeeds.
+    pub(super) fn events(&self, node: u64, operation: &FuseOperation<'_>) -> Vec<(u64, u64)> {
+        use FuseOperation as Op;
+        match operation {
+            Op::Write { .. } | Op::Change(_) => {
+                let folder = self.tree.get(node).map_or(node, |it| it.location.0);
+                vec![(node, CONTENT), (folder, CONTENT)]
+            }
+            Op::Rename { new_folder, .. } => vec![(node, ENTRIES), (*new_folder, ENTRIES)],
+            Op::Create { .. } => vec![(node, ENTRIES | CONTENT)],
+            Op::MakeFolder { .. }
+            | Op::SymbolicLink { .. }
+            | Op::Link { .. }
+            | Op::Unlink(_)
+            | Op::RemoveFolder(_) => vec![(node, ENTRIES)],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Records a request. Adding a watch and copying are among them, so they miss no earlier event.
+    pub(super) fn note_events(&mut self, call: Call, events: Vec<(u64, u64)>) {
+        if let Ok(inode) = self.tree.get_mut(call.node) {
+            inode.missed.entry(call.machine).or_default().since_last_use = 0;
+        }
+        for (node, mask) in events {
+            let all = self
+                .tree
+                .get_mut(node)
+                .into_iter()
+                .flat_map(|it| &mut it.missed);
+            for (_, missed) in all.filter(|(other, _)| **other != call.machine) {
+                missed.since_first_use |= mask;
+                missed.since_last_use |= mask;
+            }
+        }
+    }
+
+    pub(in crate::volumes) fn check_descriptors(
+        &mut self,
+        lines: &[(MachineId, String)],
+        has_failed: bool,
+    ) {
+        let mut locks = Vec::new();
+        for &(machine, ref line) in lines {
+            let call = |node| Call {
+                machine,
+                node,
+                ..Call::default()
+            };
+            match Vec::from_iter(line.split([' ', ':']).filter(|it| !it.is_empty()))[..] {
+                ["inotify", _, _, "ino", node, _, _, "mask", mask, ..] => {
+                    let [node, mask] =
+                        [node, mask].map(|it| u64::from_str_radix(it, 16).unwrap_or(0));
+                    // A kernel ends the watches of what it removes itself.
+                    let inode = self
+                        .tree
+                        .get(node)
+                        .ok()
+                        .filter(|it| it.links + it.references > 0);
+                    let events = inode.map_or(REMOVAL, |inode| match inode.missed.get(&machine) {
+                        Some(missed) if has_failed => missed.since_first_use,
+                        missed => missed.map_or(0, |it| it.since_last_use),
+                    });
+                    if events & mask != 0 {
+                        self.observe(call(node), Observation::MissedEvent);
+                    }
+                }
+                [.., "FLOCK", _, kind, _, _, _, node, _, _] => {
+                    locks.extend(node.parse().map(|node| (call(node), kind == "WRITE")));
+                }
+                _ => {}
+            }
+        }
+        for (one, _) in locks.iter().filter(|(_, is_exclusive)| *is_exclusive) {
+            if locks
+                .iter()
+                .any(|(it, _)| it.node == one.node && it.machine != one.machine)
+            {
+                self.observe(*one, Observation::FolderLock);
+            }
+        }
+    }
+
+    pub(in crate::volumes) fn check_copy(&mut self, machine: MachineId, target: &std::path::Path) {
+        let mut pending = Vec::from_iter(self.guests[machine].mounts.get(target).copied());
+        while let Some(node) = pending.pop()
+            && let Ok(inode) = self.tree.get(node)
+        {
+            if inode
+                .missed
+                .get(&machine)
+                .is_some_and(|it| it.since_last_use != 0)
+            {
+                return self.observe(
+                    Call {
+                        machine,
+                        node,
+                        ..Call::default()
+                    },
+                    Observation::StaleCopy,
+                );
+            }
+            pending.extend(inode.entries.values().map(|(_, node)| node));
+        }
+    }
+}
