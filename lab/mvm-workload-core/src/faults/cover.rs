@@ -1,6 +1,6 @@
 //! Completes a schedule with the kinds and roles that it lacks, and sets its reboots apart.
 
-use mvm_lab_core::fault::NemesisKind::{self, Kill, Partition, Power};
+use mvm_lab_core::fault::NemesisKind::{self, Kill, Partition, Power, ThreadPause};
 
 use super::{PlannedFault, Planner, Site, Target, burst::Burst, windows::Window};
 
@@ -91,6 +91,22 @@ impl Planner {
             let burst = burst.finish();
             self.append(schedule, burst);
         }
+    }
+
+    /// Pauses threads on all machines throughout `burst`: only that shows which are instrumented.
+    pub(super) fn pause_all_threads(&mut self, burst: &mut Vec<PlannedFault>) {
+        let sites = self.shape.sites.machines();
+        let sites = sites.filter(|site| site.kinds.contains(&ThreadPause));
+        let machines = Vec::from_iter(sites.map(|site| site.machine.clone()));
+        let target = if machines.len() > 1 {
+            Target::All
+        } else {
+            Target::One
+        };
+        let mut pause = PlannedFault::new(self.action(ThreadPause), target, machines);
+        pause.lasts_ms = burst.iter().map(PlannedFault::end_ms).fold(0, u64::max);
+        burst.retain(|fault| fault.action.kind() != ThreadPause);
+        burst.insert(0, pause);
     }
 
     /// Moves to a scope within a role that has `kind`, and returns whether there is one.

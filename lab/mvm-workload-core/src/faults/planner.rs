@@ -187,6 +187,9 @@ impl Planner {
             self.begin_stretch();
         }
         let (before, mut burst) = (end_ms(schedule), self.burst());
+        if self.has(NemesisKind::ThreadPause) && (schedule.is_empty() || self.random.bool()) {
+            self.pause_all_threads(&mut burst);
+        }
         self.vary_load(&mut burst);
         let slow_boots = burst
             .iter()

@@ -139,6 +139,16 @@ mod tests {
     }
 
     #[test]
+    fn each_episode_pauses_the_threads_of_all_machines() {
+        let kinds = [NemesisKind::ThreadPause, Partition, Kill];
+        let (hunt, shape) = (Hunt::new(1), shape(&kinds));
+        for _ in 0..10 {
+            let first = &hunt.next_episode().schedule(&shape, EPISODE)[0];
+            assert_eq!((first.action.kind(), first.machines.len()), (kinds[0], 3));
+        }
+    }
+
+    #[test]
     fn each_episode_damages_one_machine_and_a_hunt_all() {
         let (hunt, shape, mut all) = (Hunt::new(1), shape(&[Corrupt]), BTreeSet::new());
         for _ in 0..30 {
