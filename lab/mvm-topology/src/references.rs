@@ -178,6 +178,7 @@ impl Topology {
                 .any(|it| it.is_named(name) && it.is_one_shot())
         });
         self.check_machines(&names)
+            .map_err(|problem| format!("faults.exempt must name a possible target, but {problem}"))
     }
 
     fn check_limits(&self) -> Result<(), String> {
@@ -315,6 +316,7 @@ mod tests {
             ("faults.machines = ['router2']", "they can hit db, web"),
             ("faults.only.db = ['kill', '-kill']", "subtracts every"),
             ("faults.exempt.log = ['kill']", "they can hit db, web"),
+            ("faults.exempt.bd = ['kill']", "faults.exempt must name"),
             ("faults.exempt.db = ['power']", "network"),
             ("faults.machines = []", "set kinds = []"),
             ("faults.machines = 'db'", "or a list of groups and machines"),

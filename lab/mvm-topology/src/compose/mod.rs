@@ -119,6 +119,11 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
     topology.wall_clock = settings.wall_clock;
     topology.faults = (&settings.faults).into();
     for service in project.services.iter().filter(|it| it.replicas > 0) {
+        if let Some((name, label)) = service.labels.iter().find(|it| is_misspelt_label(it.0)) {
+            let (name, meant) = (quoted(name), quoted(EXEMPTION_LABEL));
+            let problem = format!("the label {name} has no effect; did you mean {meant}?");
+            return Err(label.place.problem(problem).into());
+        }
         if let Some(label) = service.labels.get(EXEMPTION_LABEL) {
             let entry = topology.faults.exempt.entry(service.name.clone());
             entry.or_insert(exemptions(&label.value, &label.place)?);
@@ -165,6 +170,14 @@ fn define(project: &Project, selection: &Selection) -> Result<Definition, Error>
         compose_inputs: project.inputs.clone(),
         warnings: warnings.iter().map(Problem::to_string).collect(),
     })
+}
+
+/// Returns whether a name is within three letters of the exemption label, or of its last parts.
+fn is_misspelt_label(name: &str) -> bool {
+    let plain = name.to_lowercase().replace('-', "_");
+    let is_near =
+        |omitted: &str| strsim::osa_distance(&plain, &EXEMPTION_LABEL[omitted.len()..]) <= 3;
+    name != EXEMPTION_LABEL && ["", "com.", "com.antithesis."].into_iter().any(is_near)
 }
 
 fn exemptions(label: &str, place: &Place) -> Result<Vec<Exemption>, Problem> {

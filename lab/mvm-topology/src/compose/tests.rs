@@ -390,6 +390,12 @@ services:
         Vec::from_iter(machines.iter().map(classes)),
         ["network, kill", "network, kill", "stop", "none"]
     );
+    for (right, wrong) in [("_faults", "_fault"), ("_from_", "-from-"), ("com.", "")] {
+        let error = read(&text.replace(right, wrong)).unwrap_err();
+        assert!(error.contains("did you mean \"com.antithesis."), "{error}");
+    }
+    read(&text.replace("antithesis", "example")).unwrap();
+    read(&text.replace("exclude_from_faults", "role")).unwrap();
     let error = read(&text.replace("kill", "kil")).unwrap_err();
     assert!(
         error.contains(":4: ") && error.contains("\"kil\" is not"),
