@@ -39,7 +39,7 @@ const SYSTEM_UNITS: [&str; 8] = [
 /// Each port costs a process in the guest.
 const PORTS_SEARCHED_MAX: usize = 16;
 /// The kernel chooses ports from here on, so a server may have another one after a restart.
-const FIRST_EPHEMERAL_PORT: u16 = 32_768;
+pub(super) const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
 /// A service, a unit, or a process that listens on a port; see [`Machine::server`].
 #[derive(Clone, Debug)]

@@ -184,6 +184,12 @@ impl SharedVolumes {
         !self.state.lock().server.guests[machine].mounts.is_empty()
     }
 
+    /// Returns the file names of the sockets that a machine's programs have bound since its boot.
+    pub fn sockets_of(&self, machine: MachineId) -> Vec<String> {
+        let server = &self.state.lock().server;
+        server.tree.sockets_of(server.boot_id(machine))
+    }
+
     /// Returns the observations of a machine, each with the first path that it concerned there.
     pub fn observations(&self, machine: MachineId) -> Vec<(Observation, String)> {
         self.state.lock().server.guests[machine]

@@ -247,6 +247,8 @@ fn a_socket_leads_to_its_machine_until_that_stops() {
     assert_eq!(a.ask(LOOKUP, ROOT, &[alias()]), entry);
     assert_eq!(b.ask(LOOKUP, ROOT, &[alias()]), Some(Err(Errno::NOENT)));
     assert_eq!(b.ask(MKNOD, ROOT, &[mode(), alias()]), entry);
+    assert_eq!(volumes.sockets_of(0), ["socket"]);
+    assert!(volumes.sockets_of(1).is_empty());
     b.tell(address, SocketEvent::Probe);
     assert_eq!(a.socket_message().peer, (1, 0));
     volumes.end_machine(0);

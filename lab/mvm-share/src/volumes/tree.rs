@@ -138,6 +138,14 @@ impl FileTree {
         Ok(folder.entries[folder.offsets.get(name).ok_or(Errno::NOENT)?].1)
     }
 
+    pub(super) fn sockets_of(&self, boot: BootId) -> Vec<String> {
+        (self.inodes.values())
+            .filter(|it| it.file_type() == FileType::Socket && it.links > 0)
+            .filter(|it| it.holder.is_some_and(|(holder, _)| holder == boot))
+            .map(|it| String::from_utf8_lossy(&it.location.1).into_owned())
+            .collect()
+    }
+
     /// Returns the path that a node got last, relative to `base`, if it is there.
     pub(super) fn path_below(&self, base: u64, mut node: u64) -> Option<PathBuf> {
         let mut names = Vec::new();

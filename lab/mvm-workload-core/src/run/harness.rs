@@ -247,7 +247,11 @@ async fn find_servers(run: &Run, spec: &Spec, templates: &Templates) -> Outcome<
 
 async fn serves(machine: &Machine) -> Outcome<bool> {
     Ok(match machine.container() {
-        Some(own) => !own.config.ports.is_empty() || !machine.listening_ports().await?.is_empty(),
+        Some(own) => {
+            !own.config.ports.is_empty()
+                || !machine.listening_ports().await?.is_empty()
+                || machine.listens_without_tcp().await?
+        }
         None => !machine.servers_besides(None).await?.is_empty(),
     })
 }

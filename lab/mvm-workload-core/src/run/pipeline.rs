@@ -142,6 +142,7 @@ impl Pipeline<'_> {
     #[boxed]
     async fn run_beside_work(&mut self) -> Option<Members> {
         let (run, driver) = (self.run, self.driver);
+        self.faults.recovery.supervisor.find_socket_servers().await;
         let started = driver.start(&mut self.faults).await;
         let members = self.report(started)?;
         self.report(self.faults.nemesis.save(run.folder.path()))?;

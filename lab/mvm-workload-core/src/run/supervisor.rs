@@ -28,6 +28,8 @@ pub(super) struct Supervisor<'a> {
     attempt: Mutex<[Instant; 2]>,
     /// By machine and service.
     histories: Mutex<BTreeMap<(String, String), ServiceHistory>>,
+    /// The containers without a TCP port that must listen on UDP or on a Unix socket.
+    socket_servers: Vec<String>,
 }
 
 /// The ends of one service since the workload began.
@@ -49,6 +51,8 @@ pub(super) struct DownService {
     pub(super) name: Option<String>,
     pub(super) port: Option<u16>,
     pub(super) listens: bool,
+    /// Whether it no longer listens on UDP or on a Unix socket.
+    pub(super) lacks_socket: bool,
     /// Whether a container's restart policy delays its next start.
     pub(super) awaits_restart: bool,
     /// Whether it is a container that the policy has restarted.
@@ -73,6 +77,7 @@ impl fmt::Display for DownService {
         let (machine, name) = (&self.machine, self.name.as_deref().unwrap_or("a service"));
         match self.port.filter(|_| !self.listens) {
             Some(port) => write!(out, "{machine} no longer listens on port {port}"),
+            None if self.lacks_socket => write!(out, "{machine} no longer listens on its socket"),
             None => write!(out, "{name} on {machine} does not stay up"),
         }
     }
@@ -92,7 +97,30 @@ impl<'a> Supervisor<'a> {
             machines,
             attempt: Mutex::new([Instant::now(); 2]),
             histories: Mutex::new(histories.collect()),
+            socket_servers: Vec::new(),
         }
+    }
+
+    /// Notes the targets that listen without TCP. If only some of a role do, they may take turns.
+    #[boxed]
+    pub(super) async fn find_socket_servers(&mut self) {
+        let (mut found, mut silent_roles) = (Vec::new(), Vec::new());
+        for service in self.machines.supervised() {
+            let machine = self.machines.run.machine(&service.machine);
+            if let Some(site) = self.machines.spec.sites.machine(&service.machine)
+                && site.is_target
+                && !site.is_exempt()
+                && service.port.is_none()
+                && machine.container().is_some()
+            {
+                match machine.listens_without_tcp().await {
+                    Ok(true) => found.push(site),
+                    _ => silent_roles.push(&site.role),
+                }
+            }
+        }
+        found.retain(|site| !silent_roles.contains(&&site.role));
+        self.socket_servers = found.iter().map(|site| site.machine.clone()).collect();
     }
 
     /// Forgets the ends so far, which faults may have caused.
@@ -165,8 +193,10 @@ impl<'a> Supervisor<'a> {
         let (machine, port) = (self.machines.run.machine(&service.machine), service.port);
         let key = (service.machine, service.name.clone().unwrap_or_default());
         let history = self.histories.lock().get(&key).cloned().unwrap_or_default();
+        let lacks_socket = self.socket_servers.contains(&key.0)
+            && !machine.listens_without_tcp().await.unwrap_or(false);
         // Nothing shows that it has ever stayed up.
-        if port.is_none() && history.failures_in_setup > 0 {
+        if port.is_none() && !lacks_socket && history.failures_in_setup > 0 {
             return None;
         }
         let listens = match port {
@@ -186,11 +216,13 @@ impl<'a> Supervisor<'a> {
             || history
                 .changed
                 .is_none_or(|at| self.attempt.lock()[0] >= at + uptime + probation);
-        (listens != port.is_some() || awaits_restart || !is_steady).then_some(DownService {
+        let is_down = listens != port.is_some() || lacks_socket || awaits_restart || !is_steady;
+        is_down.then_some(DownService {
             machine: key.0,
             name: service.name,
             port,
             listens,
+            lacks_socket,
             awaits_restart,
             has_restart_policy,
             has_ended: history.changed.is_some(),

@@ -3,6 +3,7 @@
 
 mod health;
 mod health_monitor;
+mod listeners;
 mod readiness;
 mod start;
 mod stopwatch;

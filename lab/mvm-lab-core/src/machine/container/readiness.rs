@@ -41,8 +41,6 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LINES_SHOWN: usize = 15;
 const TABLE_BYTES_MAX: u64 = 16 << 20;
-/// The state of a socket that listens, in `/proc/net/tcp`.
-const LISTEN: &str = "0A";
 
 /// The strongest evidence that a container works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -438,35 +436,6 @@ impl Machine {
             .into_iter()
             .flat_map(|container| &container.image.config.exposed_ports);
         exposed.any(|exposed| exposed.trim_end_matches("/tcp").parse() == Ok(port))
-    }
-
-    /// Returns the TCP ports on which the machine listens, in order.
-    ///
-    /// # Errors
-    ///
-    /// If the machine is off.
-    pub async fn listening_ports(&self) -> Result<Vec<u16>, MachineError> {
-        let mut ports = Vec::from_iter(self.listeners().await?.into_iter().map(|(_, port)| port));
-        ports.sort_unstable();
-        Ok(ports)
-    }
-
-    /// Returns the hexadecimal address and the port of each TCP listener.
-    pub(super) async fn listeners(&self) -> Result<Vec<(String, u16)>, MachineError> {
-        let mut listeners = Vec::new();
-        for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
-            let table = self.read_file(table).await?.unwrap_or_default();
-            listeners.extend(table.lines().filter_map(|line| {
-                match Vec::from_iter(line.split_ascii_whitespace())[..] {
-                    [_, local, _, LISTEN, ..] => {
-                        let (address, port) = local.split_once(':')?;
-                        Some((address.to_owned(), u16::from_str_radix(port, 16).ok()?))
-                    }
-                    _ => None,
-                }
-            }));
-        }
-        Ok(listeners)
     }
 
     pub(in crate::machine) async fn read_file(

@@ -1,14 +1,7 @@
 //! Finds signs that a container is broken although it became ready.
 
+use super::listeners::is_loopback;
 use crate::machine::{Machine, MachineError};
-
-/// Tests an address of `/proc/net/tcp` or `tcp6`, whose words are little-endian.
-fn is_loopback(address: &str) -> bool {
-    let v4 = address
-        .strip_prefix("0000000000000000FFFF0000")
-        .unwrap_or(address);
-    v4.len() == 8 && v4.ends_with("7F") || address == "00000000000000000000000001000000"
-}
 
 impl Machine {
     /// Describes the ports that no peer can reach.

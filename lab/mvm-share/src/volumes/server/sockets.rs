@@ -83,7 +83,7 @@ impl VolumeServer {
         }
     }
 
-    pub(super) fn boot_id(&self, machine: MachineId) -> BootId {
+    pub(in crate::volumes) fn boot_id(&self, machine: MachineId) -> BootId {
         (machine, self.guests[machine].boot)
     }
 
