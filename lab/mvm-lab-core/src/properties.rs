@@ -35,6 +35,7 @@ struct State {
     table: Properties,
     /// The first violation that is no known failure.
     violated: Option<Property>,
+    last_check: Option<Duration>,
     /// When each source last reported a known failure.
     known_failures: BTreeMap<String, Instant>,
     /// When the lab last killed or stopped a process of each machine.
@@ -66,7 +67,10 @@ impl PropertyLog {
         match Message::parse(message) {
             Ok(Message::Assertion(assertion)) => {
                 if assertion.condition.is_some() && assertion.kind != Kind::Reachable {
-                    self.change(|it| it.table.checked_after_setup |= it.table.setup_complete);
+                    self.change(|it| {
+                        it.table.checked_after_setup |= it.table.setup_complete;
+                        it.last_check = Some(self.0.origin.elapsed());
+                    });
                 }
                 self.note_known_failure(source, &assertion);
                 self.add(source, assertion);
@@ -127,6 +131,11 @@ impl PropertyLog {
     /// Notes that the catalog of `machine` is incomplete.
     pub fn note_unread_catalog(&self, machine: &str, reason: &str) {
         self.change(|state| state.table.note_unread_catalog(machine, reason));
+    }
+
+    /// Returns the time of the run at which a program last reported the result of a condition.
+    pub fn last_check(&self) -> Option<Duration> {
+        self.0.state.lock().last_check
     }
 
     /// Returns the properties so far.
@@ -350,6 +359,7 @@ mod tests {
             log.receive("n1", message.to_string().as_bytes());
             log.complete_setup();
             restored.restore(&log.snapshot());
+            assert!(log.last_check().is_some() && restored.last_check().is_none());
             restored.snapshot().checked_after_setup
         });
         assert_eq!(checks, [false, false, true]);

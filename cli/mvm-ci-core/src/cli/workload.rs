@@ -172,7 +172,7 @@ fn faults() -> Choice<String> {
     let groups = [
         (
             "default",
-            "The kinds that every crash-tolerant system must survive; for test commands, those of the network",
+            "The kinds that every crash-tolerant system must survive; for test commands, those of the network, cpu and thread-pause",
         ),
         (
             "all",

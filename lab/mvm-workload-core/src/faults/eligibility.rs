@@ -3,7 +3,7 @@
 use mvm_lab_core::fault::NemesisKind;
 use mvm_topology::{Exemption, FaultSection, MachineConfig, Topology, WorkloadSection};
 
-use super::{Site, Sites, machines_needed};
+use super::{Site, Sites, machines_needed, sparing::EXEMPT_NEIGHBOURS};
 
 impl Sites {
     /// Returns a site for each machine. `faults` and `workload` replace the topology's sections.
@@ -133,7 +133,7 @@ impl System<'_> {
             .iter()
             .any(|it| it.covers(kind))
         {
-            return Some(format!("{name} is exempt (faults.exempt)"));
+            return Some(format!("{name} is exempt (by label or faults.exempt)"));
         }
         if !self.faults.allows(kind, machine) {
             return Some(format!("faults.only limits the kinds for {name}"));
@@ -198,9 +198,7 @@ impl System<'_> {
             return Some(format!("no machine shares a segment with {name}"));
         }
         if neighbours.iter().all(|other| self.keeps_links(other)) {
-            return Some(format!(
-                "all neighbours of {name} are exempt (faults.exempt)"
-            ));
+            return Some(format!("{name} {EXEMPT_NEIGHBOURS}"));
         }
         let are_servers = |other: &MachineConfig| {
             self.workload.is_server(machine) && self.workload.is_server(other)

@@ -8,6 +8,7 @@ use mvm_text::listed;
 
 use super::{Site, Sites};
 
+pub(super) const EXEMPT_NEIGHBOURS: &str = "has only exempt neighbours";
 const COMMAND_FILES: &str =
     "test commands may keep unsynced files there (--servers overrides this)";
 
@@ -53,7 +54,9 @@ impl Sites {
             let kinds = listed(site.kinds.iter().filter(|kind| kinds.contains(kind)));
             Some(match site.is_target || site.is_exempt() {
                 true => format!("can get these faults: {kinds}"),
-                false => "not a target of faults (--servers overrides this)".to_owned(),
+                false => {
+                    "not a target of faults (faults.machines = \"all\" overrides this)".to_owned()
+                }
             })
         })
     }
@@ -62,7 +65,7 @@ impl Sites {
     pub(crate) fn caveats(&self) -> Vec<String> {
         let exempt = self.lines(|site| {
             let classes = listed(site.exemptions.iter().map(|class| class.name()));
-            let text = format!("exempt from {classes} (faults.exempt)");
+            let text = format!("exempt from {classes} (by label or faults.exempt)");
             (!site.exemptions.is_empty()).then_some(text)
         });
         let with_files = self.lines(|site| {
@@ -71,7 +74,12 @@ impl Sites {
             let text = format!("no {}, because {COMMAND_FILES}", listed(spared.keys()));
             (!spared.is_empty()).then_some(text)
         });
-        [exempt, with_files].concat()
+        let unlinked = self.lines(|site| {
+            let mut reasons = site.omitted.values();
+            (site.is_target && reasons.any(|why| why.ends_with(EXEMPT_NEIGHBOURS)))
+                .then(|| "no network faults, because all neighbours are exempt".to_owned())
+        });
+        [exempt, unlinked, with_files].concat()
     }
 
     fn lines(&self, describe: impl Fn(&Site) -> Option<String>) -> Vec<String> {

@@ -37,7 +37,7 @@ use crate::{
         results::Summary,
         watch::{self, found_violation},
     },
-    spec::Spec,
+    spec::{Source, Spec},
 };
 
 /// The least time for the commands after the faults, which retry until the system has recovered.
@@ -74,7 +74,23 @@ pub(in crate::run) async fn run(
         is_driving: Watched::default(),
         began: run.recorder.elapsed(),
     };
-    pipeline::run(requested, &driver, &machines, first_start).await
+    let mut unfinished = UnfinishedRun(Some(&driver));
+    let result = pipeline::run(requested, &driver, &machines, first_start).await;
+    unfinished.0.take();
+    result
+}
+
+/// Gives a hunt the coverage of an episode that is interrupted.
+struct UnfinishedRun<'d, 'a>(Option<&'d CommandDriver<'a>>);
+
+impl Drop for UnfinishedRun<'_, '_> {
+    fn drop(&mut self) {
+        if let Some(driver) = self.0
+            && let Source::Hunt(hunt) = &driver.requested.request.source
+        {
+            hunt.add_coverage(driver.run.folder.path(), &driver.traffic().coverage());
+        }
+    }
 }
 
 struct CommandDriver<'a> {
@@ -229,7 +245,7 @@ impl Driver for CommandDriver<'_> {
                 .iter()
                 .cloned()
                 .chain(self.runner().gaps());
-            gaps.chain(self.lack_of_results(nemesis.origin))
+            gaps.chain(self.lack_of_results(nemesis))
                 .for_each(|gap| self.run.report(gap));
         }
         Box::pin(std::future::ready(Summary {
@@ -260,8 +276,10 @@ impl<'a> CommandDriver<'a> {
         }
     }
 
-    fn lack_of_results(&self, origin: Origin) -> Option<Evidence> {
+    fn lack_of_results(&self, nemesis: &Nemesis<'_>) -> Option<Evidence> {
         let runner = self.runner();
+        let ends = nemesis.spans.iter().map(|it| Duration::from_nanos(it.to));
+        let first_end = ends.min();
         // SDKs report only the first result, which may have come just before the checkpoint.
         let has_checked = self.run.properties().snapshot().checked_after_setup;
         if !runner.has_commands() && !has_checked && !self.has_new_result() {
@@ -269,13 +287,17 @@ impl<'a> CommandDriver<'a> {
                         reported the result of an assertion after the set-up. If that takes \
                         longer, raise --time. If checks report only violations, or first passed \
                         during the set-up, add a \"sometimes\" assertion after them";
-            Some(match origin {
+            Some(match nemesis.origin {
                 // A longer episode may close this gap.
                 Origin::Episode => Evidence::new(Code::MissingOperation, text).about("assertion"),
                 Origin::Seed | Origin::Replay | Origin::Change => {
                     Evidence::new(Code::NothingTested, text)
                 }
             })
+        } else if !runner.has_commands() && self.run.properties().last_check() < first_end {
+            let text = "no assertion reported a result after the first fault, so the checks may \
+                        have hung (SDKs report only a first pass)";
+            Some(Evidence::new(Code::PartialCoverage, text).about(text))
         } else if !runner.lacks_completion() {
             None
         } else if runner.has_last() || self.has_new_result() {
