@@ -62,7 +62,7 @@ impl Workload {
                 ("client-cut", false) => ("requests of clients are lost", Kind::Cut, "client cut"),
                 ("thread-pause", _) => ("instrumented threads pause", Kind::Inside, "thread pause"),
                 ("kill", _) => (
-                    "killed, and not yet restarted by the lab",
+                    "killed, and down until the lab starts it",
                     Kind::Machine,
                     "killed",
                 ),

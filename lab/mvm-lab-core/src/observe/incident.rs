@@ -99,9 +99,16 @@ impl Incident {
 
     /// Returns the description with the last lines, and the remedy if there is one.
     pub fn explanation(&self) -> Vec<String> {
+        let program = self
+            .service
+            .as_deref()
+            .and_then(|it| it.strip_prefix("process "));
         let ending = match self.kind {
             _ if self.lines.is_empty() => "",
             IncidentKind::ForbiddenLog => ":",
+            _ if program.is_some_and(|it| !self.lines[0].starts_with(it)) => {
+                "; the last lines of a service there, which may be unrelated:"
+            }
             _ => "; its last lines:",
         };
         let mut lines = vec![format!("{self}{ending}")];

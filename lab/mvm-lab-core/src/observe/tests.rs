@@ -219,6 +219,8 @@ fn the_kernel_reports_crashes_that_a_service_survives() {
     ];
     let found = detect("", &[ServiceLine("db", "bad page"), report]);
     assert_eq!(found[0].explanation(), explanation);
+    let found = detect("", &[ServiceLine("web", "hello"), report]);
+    assert!(!found[0].explanation()[0].contains("its last lines"));
     check("", &[report, ABORT], "Crash!");
     check("", &[ABORT, report], "Crash!");
     check("", &[report, Killing("db.service")], "Crash!");

@@ -56,7 +56,7 @@ fn an_interval_has_its_faults_and_events() {
     assert_eq!(
         mvm_report::describe_interval(run.path(), 4000, 5000),
         [
-            "fault from 2.000 s to 6.000 s: n2: killed, and not yet restarted by the lab",
+            "fault from 2.000 s to 6.000 s: n2: killed, and down until the lab starts it",
             "4.500 s: inside"
         ]
     );

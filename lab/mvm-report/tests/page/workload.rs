@@ -116,7 +116,7 @@ fn cuts_of_clients_and_the_time_after_a_kill_are_among_the_faults() {
     let page = page("run", &file, &verdict());
     let faults = words(between(&page, "Faults as a list", "</details>"));
     assert!(faults.contains("n1: replies to clients are lost 2.000 s 3.000 s"));
-    assert!(faults.contains("n2: killed, and not yet restarted by the lab 1.000 s 4.000 s"));
+    assert!(faults.contains("n2: killed, and down until the lab starts it 1.000 s 4.000 s"));
 }
 
 #[test]
