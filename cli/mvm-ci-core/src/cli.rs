@@ -544,7 +544,8 @@ mod tests {
                 "faults",
                 "time",
                 "hunt",
-                "keep_going"
+                "keep_going",
+                "no_setup_complete"
             ]
         );
     }

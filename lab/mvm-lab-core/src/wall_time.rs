@@ -1,5 +1,5 @@
 //! The lab's wall time, to which machines set their clocks. It is the host's time, except that it
-//! stands still with the machines at a checkpoint. Faults of clocks are in `machine::faults`.
+//! is paused with the machines at a checkpoint. Faults of clocks are in `machine::faults`.
 
 use std::time::Duration;
 

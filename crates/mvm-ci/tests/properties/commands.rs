@@ -73,7 +73,10 @@ fn nothing_of_a_killed_driver_runs_beside_the_last_command() {
     assert_eq!(ran.property(name)["status"], "passed");
     assert!(!ran.0.contains(name), "a single run names only failures");
     project
-        .run("mvm-ci test . --for 1s --jobs 1 --faults=-cpu", 3)
+        .run(
+            "mvm-ci test . --for 1s --jobs 1 --faults=-cpu,-thread-pause",
+            3,
+        )
         .has("no faults were injected");
 }
 
