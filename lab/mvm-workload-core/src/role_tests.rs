@@ -288,7 +288,7 @@ fn an_exemption_spares_only_its_classes() {
 fn a_target_with_only_exempt_neighbours_is_named() {
     let text = "machines = { a = {}, b = {} }
         faults.exempt.b = ['network']
-        workload.kind = 'commands'";
+        workload = { kind = 'set', client = 'etcd', servers = ['a'] }";
     let spec = spec_in(Path::new(""), text, Request::default());
     let caveats = spec.unwrap().sites.caveats();
     assert!(caveats[1].starts_with("a: no network faults"));
