@@ -8,8 +8,9 @@ use mvm_push::nearest;
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.
-const OTHERS: [&str; 32] = [
+const OTHERS: [&str; 33] = [
     "server",
+    "private",
     "token",
     "flow_server",
     "flow_token",
