@@ -16,7 +16,7 @@ inputs:
   hunt:
     description: A name for the shards and their merge, if a workflow run has several hunts
   pack:
-    description: With `true`, the artifact of a failure also has a file that replays it on another host. That file has the test's inputs, with any secrets in them.
+    description: With `true`, the artifact of a failure also has a file that replays it on another host. That file has the test's inputs and cores, with any secrets in them.
   program:
     description: The path of an installed mvm-ci. Without it, a release is downloaded.
   version:

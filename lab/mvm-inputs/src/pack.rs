@@ -17,6 +17,7 @@ use tar::{Archive, Builder, EntryType, Header};
 
 use crate::{
     index::{Index, UNPACKED},
+    private::{CORES, cores_key},
     store::{self, RUN_BYTES_MAX, Store},
 };
 
@@ -44,10 +45,14 @@ pub struct Item {
     place: PathBuf,
 }
 
-/// Lists the regular files of a run directory, and then its inputs.
+/// Lists the regular files of a run directory and its cores, and then its inputs.
 pub fn items(run: &Path, index: Option<&Index>, store: &Store) -> io::Result<Vec<Item>> {
     let mut items = Vec::new();
     let mut directories = vec![(run.to_owned(), PathBuf::from("run"))];
+    if !run.join(CORES.name).exists() {
+        let cores = store.search(|cache| cache.find(CORES, &cores_key(run).ok()?));
+        directories.extend(cores.map(|it| (it, Path::new("run").join(CORES.name))));
+    }
     while let Some((directory, place)) = directories.pop() {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;

@@ -1,10 +1,10 @@
 //! The place of cores and kept inputs, which may have secrets. CI publishes run directories and
-//! shares the cache, so there they go to the user's state directory instead.
+//! shares the cache, and cannot be recognized, so they go to the user's state directory.
 
 use std::{
     env,
-    ffi::OsString,
-    fs::DirBuilder,
+    fs::{self, DirBuilder},
+    hash::{BuildHasher as _, RandomState},
     io,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
@@ -19,24 +19,11 @@ pub const CORES: Shelf = Shelf {
     unused_max: None,
 };
 const CORES_BYTES_MAX: u64 = 2 << 30;
-/// Most services set the first. The others are those of Jenkins and TeamCity, Azure Pipelines,
-/// CodeBuild, Cloud Build, Bamboo and GoCD.
-const SIGNS_OF_CI: [&str; 7] = [
-    "CI",
-    "BUILD_NUMBER",
-    "TF_BUILD",
-    "CODEBUILD_BUILD_ID",
-    "BUILDER_OUTPUT",
-    "bamboo_buildKey",
-    "GO_PIPELINE_NAME",
-];
-
-fn is_published(variable: impl Fn(&str) -> Option<OsString>) -> bool {
-    match variable("MVM_CI_PRIVATE").filter(|it| !it.is_empty()) {
-        Some(value) => value != "1" && value != "true",
-        None => SIGNS_OF_CI.iter().any(|name| variable(name).is_some()),
-    }
-}
+/// A file in a run directory that identifies its cores, also after a move.
+const CORES_ID: &str = "dumps.id";
+/// A file in a cache that lists the state directories that were used with it. Others may have
+/// written it, so it never decides where a file is stored.
+const STATES: &str = "state-directories";
 
 fn apart() -> Option<io::Result<Cache>> {
     static STATE: LazyLock<Option<Cache>> = LazyLock::new(|| {
@@ -52,7 +39,8 @@ fn apart() -> Option<io::Result<Cache>> {
             .or_else(temporary)
     });
     let error = || io::Error::other("set XDG_STATE_HOME to a writable directory");
-    is_published(|name| env::var_os(name)).then(|| STATE.clone().ok_or_else(error))
+    let is_private = env::var("MVM_CI_PRIVATE").is_ok_and(|it| it == "1" || it == "true");
+    (!is_private).then(|| STATE.clone().ok_or_else(error))
 }
 
 /// Returns the cache that has the kept inputs of `cache`.
@@ -60,36 +48,44 @@ pub fn private_cache(cache: &Cache) -> io::Result<Cache> {
     apart().unwrap_or_else(|| Ok(cache.clone()))
 }
 
+/// Returns the places of what was kept with another `HOME` or `MVM_CI_PRIVATE`.
+pub(crate) fn other_places(cache: &Cache) -> Vec<Cache> {
+    let listed = fs::read_to_string(cache.root().join(STATES)).unwrap_or_default();
+    let existing = listed.lines().filter(|it| Path::new(it).is_dir());
+    Vec::from_iter(existing.flat_map(Cache::at).chain([cache.clone()]))
+}
+
+/// Adds `state` to [`other_places`], unless the cache is read-only.
+pub(crate) fn register(cache: &Cache, state: &Cache) {
+    let known = other_places(cache);
+    if known.iter().all(|it| it.root() != state.root()) {
+        let states = known.iter().filter(|it| it.root() != cache.root());
+        let lines = states
+            .chain([state])
+            .map(|it| format!("{}\n", it.root().display()));
+        let _ = fs::write(cache.root().join(STATES), String::from_iter(lines));
+    }
+}
+
+pub(crate) fn cores_key(run: &Path) -> io::Result<ContentKey> {
+    let id = fs::read(run.join(CORES_ID))?;
+    Ok(ContentKey::of("cores").bytes(&id).finish())
+}
+
 /// Returns the directory for the cores of a run directory.
 pub fn cores_of(run: &Path) -> io::Result<PathBuf> {
     let Some(cache) = apart().transpose()? else {
         return Ok(run.join(CORES.name));
     };
-    let run = run.canonicalize()?.into_os_string();
-    let key = ContentKey::of("cores").bytes(run.as_encoded_bytes());
+    if cores_key(run).is_err() {
+        let id = RandomState::new().hash_one(run);
+        fs::write(run.join(CORES_ID), format!("{id:x}\n"))?;
+    }
     let shelf = cache.root().join(CORES.name);
     cache.shrink(&[CORES], CORES_BYTES_MAX);
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(&shelf)?;
-    Ok(shelf.join(key.finish().as_str()))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn runs_in_ci_are_published_unless_the_user_says_otherwise() {
-        for (variables, expected) in [
-            ("HOME=/", false),
-            ("CI=woodpecker", true),
-            ("BUILD_NUMBER=7 MVM_CI_PRIVATE=", true),
-            ("CI=true MVM_CI_PRIVATE=1", false),
-            ("MVM_CI_PRIVATE=0", true),
-        ] {
-            let pairs = || variables.split(' ').filter_map(|it| it.split_once('='));
-            let variable = |name: &str| Some(pairs().find(|it| it.0 == name)?.1.into());
-            assert_eq!(super::is_published(variable), expected, "{variables}");
-        }
-    }
+    Ok(shelf.join(cores_key(run)?.as_str()))
 }

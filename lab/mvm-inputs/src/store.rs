@@ -11,7 +11,7 @@ use std::{
 use mvm_machine_core::cache::{Cache, ContentKey, Shelf};
 use serde::{Deserialize, Serialize};
 
-use crate::private::private_cache;
+use crate::private::{other_places, private_cache, register};
 
 /// The shelf of kept inputs. They cannot be made again, so other entries do not displace them.
 pub const INPUTS: Shelf = Shelf {
@@ -82,11 +82,19 @@ impl Store {
 
     /// Returns the file of `blob`, which must not be changed, and marks it as used.
     pub fn path(&self, blob: &Blob) -> io::Result<PathBuf> {
-        let cache = private_cache(&self.cache)?;
+        self.search(|cache| self.path_in(cache, blob))
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "it is not in the cache"))
+    }
+
+    pub(crate) fn search(&self, find: impl Fn(&Cache) -> Option<PathBuf>) -> Option<PathBuf> {
+        let own = private_cache(&self.cache).ok().and_then(|it| find(&it));
+        own.or_else(|| other_places(&self.cache).iter().find_map(find))
+    }
+
+    fn path_in(&self, cache: &Cache, blob: &Blob) -> Option<PathBuf> {
         let find = |shelf| Some(cache.find(shelf, &blob.0)?.join(CONTENT));
         let path = find(INPUTS).or_else(|| find(self.shelf));
         path.filter(|path| path.is_file())
-            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "it is not in the cache"))
     }
 
     /// Keeps a regular file. Files of the cache never change, so they are linked.
@@ -95,12 +103,12 @@ impl Store {
             return Err(io::Error::other("it is not a regular file"));
         }
         let blob = Blob(self.cache.file_key(path).map_err(io::Error::other)?);
-        if self.path(&blob).is_ok() {
+        let private = private_cache(&self.cache)?;
+        if self.path_in(&private, &blob).is_some() {
             return Ok(blob);
         }
         let path = path.canonicalize()?;
         self.publish(|content| {
-            let private = private_cache(&self.cache)?;
             let is_cached = path.starts_with(self.cache.root()) || path.starts_with(private.root());
             if is_cached && fs::hard_link(&path, content).is_ok() {
                 return Ok(blob);
@@ -115,10 +123,12 @@ impl Store {
         self.publish(|path| copy(&mut content, &File::create(path)?))
     }
 
-    /// Removes the least recently used files beyond the store's limit.
+    /// Removes the least recently used files beyond the store's limit, and tells the cache where
+    /// the others are.
     pub fn enforce_limit(&self) {
         if let Ok(cache) = private_cache(&self.cache) {
             cache.shrink(&[self.shelf], self.bytes_max);
+            register(&self.cache, &cache);
         }
     }
 

@@ -90,13 +90,18 @@ fn list(cache: &Cache, arguments: &ImageListArgs) -> CommandResult<ExitCode> {
         }
     }
     if !arguments.json {
-        let kept: u64 = private_cache(cache)?
-            .entries(&[INPUTS, OPENED])
+        let private = private_cache(cache)?;
+        let kept: u64 = private
+            .entries(&[INPUTS, OPENED, CORES])
             .iter()
             .map(|it| it.bytes)
             .sum();
         if kept > 0 {
-            writeln!(output, "{:.1} MiB of runs' kept inputs", mebibytes(kept))?;
+            let (size, root) = (mebibytes(kept), private.root().display());
+            writeln!(
+                output,
+                "{size:.1} MiB of runs' kept inputs and cores in {root}"
+            )?;
         }
         let (bounded, others): (Vec<&Entry>, Vec<&Entry>) =
             entries.iter().partition(|entry| storage::is_bounded(entry));
@@ -123,9 +128,11 @@ fn prune(cache: &Cache, arguments: &ImagePruneArgs) -> CommandResult<ExitCode> {
         .map_or_else(storage::bytes_max, |gib| u64::from(gib) << 30);
     let mut freed = storage::shrink(cache, bytes_max);
     if arguments.keep == Some(0) {
-        let inputs = private_cache(cache)?.shrink(&[INPUTS, OPENED, CORES], 0);
-        freed.entries += inputs.entries;
-        freed.bytes += inputs.bytes;
+        for place in [cache, &private_cache(cache)?] {
+            let inputs = place.shrink(&[INPUTS, OPENED, CORES], 0);
+            freed.entries += inputs.entries;
+            freed.bytes += inputs.bytes;
+        }
     }
     print_freed(freed)
 }

@@ -66,6 +66,8 @@ fn the_commands_of_the_tutorial_find_and_fix_a_bug() {
             .current_dir(folder.path())
             .env("PATH", &path)
             .env_remove("MVM_CI_RUNS")
+            .env_remove("MVM_CI_PRIVATE")
+            .env("XDG_STATE_HOME", folder.path().join(".state"))
             .stdin(Stdio::null());
         if line.starts_with("mvm-ci replay bug.mvmpack") {
             hand_over(&mut command, folder.path(), colleague.path());

@@ -189,14 +189,14 @@ Service.ExecStart = "-/bin/sh -c 'mkdir /run/lock/db || kill -SEGV 0; sleep 1h; 
 }
 
 #[test]
-fn in_ci_cores_and_inputs_stay_out_of_what_is_published() {
+fn cores_and_inputs_stay_out_of_what_is_published() {
     let test = with_service("kill -ABRT $$", "");
     let state = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_mvm-ci"));
     command
         .args(["test", ".", "--time", "1h"])
         .current_dir(&test.0);
-    command.env("CI", "true").env_remove("MVM_CI_PRIVATE");
+    command.env_remove("CI").env_remove("MVM_CI_PRIVATE");
     let output = command.env("XDG_STATE_HOME", state.path()).output();
     assert_eq!(output.unwrap().status.code(), Some(1));
     let run = test.0.path().join("mvm-ci-runs/failed");
@@ -204,4 +204,7 @@ fn in_ci_cores_and_inputs_stay_out_of_what_is_published() {
     for shelf in ["mvm-ci/cores", "mvm-ci/inputs"] {
         assert_ne!(state.path().join(shelf).read_dir().unwrap().count(), 0);
     }
+    // This command has another state directory.
+    std::fs::rename(run.canonicalize().unwrap(), test.0.path().join("moved")).unwrap();
+    test.expect("pack moved", 0, "is a core, with any secrets");
 }
