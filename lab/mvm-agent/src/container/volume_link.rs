@@ -23,6 +23,8 @@ pub struct VolumeLink {
 }
 
 impl VolumeLink {
+    /// Begins a guest's message with a line of `/proc` about a watch or a lock.
+    pub const DESCRIPTOR: &[u8] = b"proc";
     /// The first byte of a host's message that goes to the kernel at once.
     pub const IMMEDIATE: u8 = 0;
     /// The first byte of an invalidation, or of a reply that must follow earlier invalidations.

@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use mvm_agent::container::SocketMessage;
+use mvm_agent::container::{SocketMessage, VolumeLink};
 use mvm_machine_core::files::copy_sparse;
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -198,7 +198,7 @@ impl SharedVolumes {
     }
 
     /// Observes the watches and locks in lines of `fdinfo` files. A watcher that has looked again
-    /// by itself counts only in a run that has failed.
+    /// by itself counts only in a run that has failed, as do watches and locks that have ended.
     pub fn check_descriptors(&self, lines: &[(MachineId, String)], has_failed: bool) {
         self.state
             .lock()
@@ -315,7 +315,10 @@ impl VolumeSession {
         let server = &mut state.server;
         match SocketMessage::decode(message) {
             Some((header, content)) => server.route(self.machine, header, content),
-            None => server.handle(self.machine, FuseRequest::read(message)?),
+            None => match message.strip_prefix(VolumeLink::DESCRIPTOR) {
+                Some(line) => server.note_descriptor(self.machine, line),
+                None => server.handle(self.machine, FuseRequest::read(message)?),
+            },
         }
         state.wake_sessions();
         for (observation, path) in &state.server.guests[self.machine].observations[known..] {

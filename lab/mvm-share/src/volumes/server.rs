@@ -53,6 +53,8 @@ pub(super) struct VolumeGuest {
     pub(super) observations: Vec<(Observation, String)>,
     pub(super) link: VolumeLink,
     handles: BTreeMap<u64, OpenFile>,
+    /// The watches and directory locks that it has ever reported.
+    descriptors: BTreeSet<(u64, unseen::Descriptor)>,
     /// The machines with which it has exchanged messages about sockets.
     peers: BTreeSet<BootId>,
     /// Changes whenever the machine stops.

@@ -50,6 +50,24 @@ volumes: { v: {} }",
 }
 
 #[test]
+fn watches_and_locks_that_have_ended_make_a_failure_unknown() {
+    let project = project(
+        "services:
+  a: &a { image: image.tar, command: sleep 1000000, volumes: ['v:/v', './probe:/bin/probe:ro'] }
+  b: *a
+volumes: { v: {} }",
+    );
+    let script = "start_all()
+a.succeed('probe watch-briefly /v && probe lock-briefly /v && rm /v/f')
+b.succeed('probe lock-briefly /v')
+a.crash()
+assert False";
+    project.write("test.py", script);
+    let said = project.check(&["test", "."], 3);
+    assert_has(&said, &["a watches ", "both locked the directory"]);
+}
+
+#[test]
 fn a_checkpoint_keeps_shared_files_open_and_locked() {
     let project = project(
         "  workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 1s }

@@ -12,6 +12,7 @@ mod fuse;
 mod messages;
 mod relay;
 mod sockets;
+mod unseen;
 mod volumes;
 
 use std::ffi::CString;

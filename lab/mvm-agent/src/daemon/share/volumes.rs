@@ -9,7 +9,9 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use super::{Desk, fuse, mount_anew, sockets::SocketRelay, spawn_with_our_priority};
+use super::{
+    Desk, fuse, mount_anew, sockets::SocketRelay, spawn_with_our_priority, unseen::Sampler,
+};
 use crate::container::{SHARED_VOLUMES, SocketMessage, VolumeLink, invalidation};
 
 pub(super) struct VolumeMount {
@@ -20,6 +22,7 @@ pub(super) struct VolumeMount {
     outbox: Receiver<Vec<u8>>,
     sockets: Sender<Vec<u8>>,
     socket_desk: Arc<Desk>,
+    sampler: Sampler,
 }
 
 struct OrderedWrite {
@@ -48,6 +51,7 @@ impl VolumeMount {
         let ((sockets, inbox), socket_desk) = (channel(), Arc::new(Desk::new()?));
         let (kernel, own, relay) = (device.try_clone()?, Arc::clone(&socket_desk), send.clone());
         spawn_with_our_priority(move || SocketRelay::run(kernel, &own.news, &inbox, &relay))?;
+        let sampler = Sampler::new(send.clone())?;
         let mut kernel = device.try_clone()?;
         spawn_with_our_priority(move || {
             for OrderedWrite { message, unlock } in writes {
@@ -63,10 +67,12 @@ impl VolumeMount {
             outbox,
             sockets,
             socket_desk,
+            sampler,
         })
     }
 
     pub(super) fn take_request(&mut self, request: Vec<u8>) {
+        self.sampler.note(&request, &mut self.link);
         if let Some(node) = fuse::unlocked_node(&request) {
             // The lock's next holder must see what was written through mappings.
             self.write_in_order(invalidation(node), Some(request));

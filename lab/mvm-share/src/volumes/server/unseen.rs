@@ -2,14 +2,41 @@
 //!
 //! FUSE reports neither watches nor such locks, so they come from the guests' `fdinfo` files.
 
-use super::{Call, FuseOperation, MachineId, Observation, VolumeServer};
+use super::{Call, FuseOperation, HANDLES_MAX, MachineId, Observation, VolumeServer};
 
 /// The `inotify` events about content and attributes, about entries, and about a removal.
 const CONTENT: u64 = 0x00e;
 const ENTRIES: u64 = 0x3c0;
 const REMOVAL: u64 = 0x404;
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub(super) enum Descriptor {
+    Watch { mask: u64 },
+    Lock { is_exclusive: bool },
+}
+
+fn parse(line: &str) -> Option<(u64, Descriptor)> {
+    let hex = |text| u64::from_str_radix(text, 16).ok();
+    match Vec::from_iter(line.split([' ', ':']).filter(|it| !it.is_empty()))[..] {
+        ["inotify", _, _, "ino", node, _, _, "mask", mask, ..] => {
+            Some((hex(node)?, Descriptor::Watch { mask: hex(mask)? }))
+        }
+        [.., "FLOCK", _, kind, _, _, _, node, _, _] => {
+            let is_exclusive = kind == "WRITE";
+            Some((node.parse().ok()?, Descriptor::Lock { is_exclusive }))
+        }
+        _ => None,
+    }
+}
+
 impl VolumeServer {
+    pub(in crate::volumes) fn note_descriptor(&mut self, machine: MachineId, line: &[u8]) {
+        let known = &mut self.guests[machine].descriptors;
+        if known.len() < HANDLES_MAX {
+            known.extend(parse(&String::from_utf8_lossy(line)));
+        }
+    }
+
     /// Returns the nodes for which an operation causes events if it succeeds.
     pub(super) fn events(&self, node: u64, operation: &FuseOperation<'_>) -> Vec<(u64, u64)> {
         use FuseOperation as Op;
@@ -53,16 +80,18 @@ impl VolumeServer {
         has_failed: bool,
     ) {
         let mut locks = Vec::new();
-        for &(machine, ref line) in lines {
-            let call = |node| Call {
+        let mut all = Vec::from_iter(lines.iter().filter_map(|it| Some((it.0, parse(&it.1)?))));
+        for (machine, guest) in self.guests.iter().enumerate().filter(|_| has_failed) {
+            all.extend(guest.descriptors.iter().map(|it| (machine, *it)));
+        }
+        for (machine, (node, descriptor)) in all {
+            let call = Call {
                 machine,
                 node,
                 ..Call::default()
             };
-            match Vec::from_iter(line.split([' ', ':']).filter(|it| !it.is_empty()))[..] {
-                ["inotify", _, _, "ino", node, _, _, "mask", mask, ..] => {
-                    let [node, mask] =
-                        [node, mask].map(|it| u64::from_str_radix(it, 16).unwrap_or(0));
+            match descriptor {
+                Descriptor::Watch { mask } => {
                     // A kernel ends the watches of what it removes itself.
                     let inode = self
                         .tree
@@ -74,13 +103,10 @@ impl VolumeServer {
                         missed => missed.map_or(0, |it| it.since_last_use),
                     });
                     if events & mask != 0 {
-                        self.observe(call(node), Observation::MissedEvent);
+                        self.observe(call, Observation::MissedEvent);
                     }
                 }
-                [.., "FLOCK", _, kind, _, _, _, node, _, _] => {
-                    locks.extend(node.parse().map(|node| (call(node), kind == "WRITE")));
-                }
-                _ => {}
+                Descriptor::Lock { is_exclusive } => locks.push((call, is_exclusive)),
             }
         }
         for (one, _) in locks.iter().filter(|(_, is_exclusive)| *is_exclusive) {
