@@ -44,7 +44,7 @@ pub use self::{
     cluster::{Capture, Cluster},
     error::{Error, ErrorKind, Result, TestResult},
     fault::{Fault, FaultId, Links},
-    machine::{Machine, Output, PortForward},
+    machine::{Hold, Machine, Output, PortForward},
     runner::{test_cluster, test_topology},
     sections::{MachineSpec, Workload},
     topology::Topology,

@@ -2,13 +2,18 @@
 
 use std::{
     fmt,
+    future::poll_fn,
     net::{Ipv4Addr, SocketAddr},
+    pin::pin,
     sync::Arc,
+    task::Poll,
     time::Duration,
 };
 
 use mvm_lab_core::{
-    AgentError, ExitStatus, Forward, machine::Machine as LabMachine, wait::ProbeResult,
+    AgentError, ExitStatus, Forward,
+    machine::{Machine as LabMachine, Trace, TraceFrom},
+    wait::ProbeResult,
 };
 use mvm_text::{duration::show, quoted};
 use mvm_verdict::{Code, Evidence};
@@ -172,6 +177,36 @@ impl Machine {
             .map_err(Error::from_lab)
     }
 
+    /// Runs `trigger`, and returns once `process` is held before a `call`, such as `"rename"`, on a
+    /// file that matches the glob `files`; see `docs/faults.md`. A trigger that still runs then is
+    /// dropped.
+    ///
+    /// # Errors
+    ///
+    /// If the trigger fails; if the call is not reached within `timeout`.
+    pub async fn hold_at<T>(
+        &self,
+        process: &str,
+        call: &str,
+        files: &str,
+        trigger: impl Future<Output = Result<T>>,
+        timeout: Duration,
+    ) -> Result<Hold> {
+        let trace = self.inner.hold_at(process, TraceFrom::Now, call, files, 1);
+        let trace = trace.await.map_err(Error::from_lab)?;
+        let mut hit = trace.require_hit(timeout.min(TIMEOUT_MAX));
+        let mut failure = pin!(async {
+            trigger.await?;
+            std::future::pending().await
+        });
+        poll_fn(move |context| match hit.as_mut().poll(context) {
+            Poll::Pending => failure.as_mut().poll(context),
+            ready => ready.map_err(Error::from_lab),
+        })
+        .await?;
+        Ok(Hold { _trace: trace })
+    }
+
     /// Reads a regular file of at most 1 GiB by its absolute path.
     pub async fn read_file(&self, path: &str) -> Result<Vec<u8>> {
         let agent = self.inner.agent().map_err(Error::from_lab)?;
@@ -276,6 +311,13 @@ impl Output {
         matches!(self.code(), Some(126 | 127))
             || errors.any(|error| error.starts_with("-c: ") || error.ends_with("command not found"))
     }
+}
+
+/// Processes that [`Machine::hold_at`] holds.
+#[derive(Debug)]
+#[must_use = "the processes continue when this is dropped"]
+pub struct Hold {
+    _trace: Trace,
 }
 
 /// A port of the host that leads to a machine; see [`Machine::forward_port`].

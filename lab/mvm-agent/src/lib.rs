@@ -4,6 +4,7 @@
 //! - [`wire`], [`protocol`]: the agent channel, on any byte stream.
 //! - `container`: how a machine runs a container image.
 //! - `fault`: orders for faults that a process in the guest carries out.
+//! - `trace`: orders for the tracer, which holds a service at a file call.
 //! - `sdk`: the files through which Antithesis SDKs report to the host.
 //! - [`client`]: the host's side of it (feature `client`).
 //! - [`daemon`]: the guest's side (feature `daemon`), which the `mvm-agent` binary runs.
@@ -20,6 +21,8 @@ pub mod fault;
 pub mod protocol;
 #[doc(hidden)]
 pub mod sdk;
+#[doc(hidden)]
+pub mod trace;
 pub mod watch;
 pub mod wire;
 

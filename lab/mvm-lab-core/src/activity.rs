@@ -29,6 +29,10 @@ pub enum Activity<'a> {
     Killing(&'a str),
     /// The lab is about to ask this service or unit to stop.
     Stopping(&'a str),
+    /// A tracer is about to attach.
+    Tracing,
+    /// A tracer has detached, or has frozen its processes.
+    Traced,
     /// The lab is about to shut it down.
     ShuttingDown,
     /// A fault takes this much of its memory from now on, in MiB.

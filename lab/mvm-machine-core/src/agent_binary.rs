@@ -21,8 +21,8 @@ mod tests {
     #[test]
     fn it_is_small_and_static() {
         assert!(
-            BYTES.len() <= 2600 << 10,
-            "the agent has {} bytes, 2,600 KiB is the most",
+            BYTES.len() <= 2750 << 10,
+            "the agent has {} bytes, 2,750 KiB is the most",
             BYTES.len()
         );
         let header = elf::FileHeader64::<LittleEndian>::parse(BYTES).unwrap();

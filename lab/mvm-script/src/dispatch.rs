@@ -181,6 +181,11 @@ impl ScriptSession<'_> {
                 self.copy_from_machine(machine, &source, &target).await
             }
             MachineVerb::Core { process } => self.core(machine, &process).await,
+            MachineVerb::HoldAt(request) => self.hold_at(machine, request).await,
+            MachineVerb::WaitForHold { number, timeout } => {
+                self.wait_for_hold(number, timeout.get()).await
+            }
+            MachineVerb::ReleaseHold { number } => self.release_hold(number).await,
             MachineVerb::ForwardPort {
                 host_port,
                 guest_port,

@@ -20,6 +20,7 @@ mod driver;
 mod faults;
 mod files;
 mod firewall;
+mod holds;
 mod lifecycle;
 mod machine;
 mod network;

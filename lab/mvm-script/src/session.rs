@@ -10,7 +10,7 @@ use std::{
 use mvm_clock::{Instant, Watched, timeout};
 use mvm_lab_core::{
     event::{Event, StepOutcome, milliseconds},
-    machine::{Machine, MachineError},
+    machine::{Machine, MachineError, Trace},
     network::Capture,
     scenario::{Outcome, Run},
 };
@@ -46,6 +46,8 @@ pub(crate) struct ScriptSession<'r> {
     /// Background commands, by number.
     pub(crate) started: SyncMutex<HashMap<u64, Arc<BackgroundCommand>>>,
     pub(crate) numbers: AtomicU64,
+    /// The traces of `hold_at` by number, until they are released.
+    pub(crate) holds: SyncMutex<Vec<Option<Arc<Trace>>>>,
     /// Captures by file name; `None` for the file that already captures the whole run.
     pub(crate) captures: SyncMutex<BTreeMap<String, Option<Capture>>>,
     pub(crate) firewalls: SyncMutex<FirewallTracker>,
@@ -76,6 +78,7 @@ impl<'r> ScriptSession<'r> {
             starts_on_demand: true,
             started: SyncMutex::default(),
             numbers: AtomicU64::new(1),
+            holds: SyncMutex::default(),
             captures: SyncMutex::default(),
             firewalls: SyncMutex::default(),
             shaped: SyncMutex::default(),
@@ -161,7 +164,10 @@ impl<'r> ScriptSession<'r> {
                     .into_iter()
                     .map(|name| gap(name, "never ran it; call it"));
                 let raised = tests_raised.into_iter().map(|name| gap(name, ignored));
-                let gaps = not_run.chain(raised).collect();
+                let is_open = self.holds.lock().iter().any(Option::is_some);
+                let why = "hold_at() needs a `with` statement, which checks that it was reached";
+                let open = is_open.then(|| Evidence::new(Code::TestError, why));
+                let gaps = not_run.chain(raised).chain(open).collect();
                 let failure = exception.map(|exception| exception.into_evidence(self.run));
                 *self.finished.lock() = Some(failure.map_or(Ok(gaps), Err));
             }

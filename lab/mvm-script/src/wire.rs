@@ -4,7 +4,7 @@
 //! `{"id": N, "error": {"kind", "message", "evidence"}}`. Responses may come in any order, and
 //! `{"cancel": N}` cancels a request.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, num::NonZeroU64, time::Duration};
 
 use mvm_agent::client::AgentError;
 use mvm_fabric::ChangeError;
@@ -171,6 +171,14 @@ pub(crate) enum MachineVerb {
     Core {
         process: String,
     },
+    HoldAt(HoldRequest),
+    WaitForHold {
+        number: usize,
+        timeout: RequestTimeout,
+    },
+    ReleaseHold {
+        number: usize,
+    },
     AttachCommand {
         kind: String,
     },
@@ -203,9 +211,19 @@ impl MachineVerb {
                 | MachineVerb::Systemctl { .. }
                 | MachineVerb::WaitUntilHealthy
                 | MachineVerb::WaitForUnit { .. }
+                | MachineVerb::WaitForHold { .. }
                 | MachineVerb::WaitForPort { .. }
         )
     }
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct HoldRequest {
+    pub(crate) process: String,
+    pub(crate) call: String,
+    pub(crate) files: String,
+    pub(crate) occurrence: NonZeroU64,
+    pub(crate) next_start: bool,
 }
 
 /// A request to the network.

@@ -74,6 +74,10 @@ codes! {
         "A fault that loses files hit a container with test commands, because it had no other \
          target."
         "If the commands sync their files or keep none, name the container with `--servers`."
+    Traced "traced" Remark [ExcusesAll]
+        "A service crashed or logged an error while the lab traced it, which delays and interrupts \
+         its calls."
+        "See whether it recurs with `aim = false` in `[faults]`. Allow it to count such failures."
     HostStarved "host-starved" Remark [ExcusesTimeouts]
         "Machines waited for the host's CPUs during much of a wait."
         "Use a quieter host, or a longer time limit."

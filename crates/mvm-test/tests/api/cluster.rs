@@ -33,6 +33,27 @@ fn a_machine_has_commands_files_services_ports_and_checkpoints() {
     );
 }
 
+#[test]
+fn a_service_is_held_at_a_file_call() {
+    let server = "mkfifo /go; while read -r name </go; do mkdir /$name; done";
+    let node = MachineSpec::new("n").service("db", ["sh", "-c", server]);
+    test_cluster(Topology::new().machine(node), async |cluster| {
+        let node = cluster.machine("n");
+        node.start().await?;
+        node.wait_until_succeeds("test -p /go", TIMEOUT).await?;
+        let hold =
+            |command, timeout| node.hold_at("db", "mkdir", "/?", node.succeed(command), timeout);
+        assert_error(hold("true", MOMENT).await, Unknown, "did not reach mkdir");
+        assert_error(hold("false", TIMEOUT).await, Failed, "exit code 1");
+        drop(require_send(hold("echo a >/go", TIMEOUT)).await?);
+        node.wait_until_succeeds("test -e /a", TIMEOUT).await?;
+        let _held = hold("echo b >/go", TIMEOUT).await?;
+        cluster.inject(Fault::kill("n", "db")).await?;
+        node.fail("test -e /b").await?;
+        Ok(())
+    });
+}
+
 fn unused_pair() -> Topology {
     Topology::from(PAIR).set("verdict.allow.nothing-tested", true)
 }

@@ -14,6 +14,7 @@ const USAGE: &str = "usage:
   mvm-agent greet PORT MILLISECONDS
                         greets hosts as its input orders, and prints which ones it heard
   mvm-agent fault ORDER injects a fault into processes or files, and prints the result
+  mvm-agent trace ORDER counts the file calls of processes, and holds them at one
   mvm-agent container STEP
                         prepares or runs the entrypoint of a container image
   mvm-agent watch --fd N  removes what was registered over pipe N when that pipe closes";
@@ -48,6 +49,7 @@ fn main() -> ExitCode {
             _ => usage(),
         },
         ["fault", order] => daemon::fault(order, &mut std::io::stdout().lock()),
+        ["trace", order] => daemon::trace(order),
         ["watch", "--fd", number] => number.parse().map_or_else(|_| usage(), daemon::watch),
         _ => usage(),
     };

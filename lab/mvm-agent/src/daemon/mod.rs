@@ -7,7 +7,8 @@
 //! ([`share`]) has a port and a thread of its own. As PID 1 the daemon first makes the system usable ([`init`]) and at the
 //! end stops it ([`shutdown`]).
 //!
-//! The program has four more modes. `container` runs the entrypoint of a container image.
+//! The program has five more modes. `trace` holds a service at a file call.
+//! `container` runs the entrypoint of a container image.
 //! A lab runs [`greet`] in all machines to see which ones reach each other, and `fault`
 //! to signal processes, fill disks and damage files. [`watch`] runs on the host and cleans up after a killed runner.
 //!
@@ -58,7 +59,7 @@ use rustix::io::ioctl_fionbio;
 #[doc(hidden)]
 pub use self::container::container;
 #[doc(hidden)]
-pub use self::fault::fault;
+pub use self::fault::{fault, trace::trace};
 pub use self::greet::greet;
 #[doc(hidden)]
 pub use self::sdk::stop_faults;

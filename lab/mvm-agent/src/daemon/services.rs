@@ -14,7 +14,7 @@ use rustix::process::{Pid, test_kill_process_group};
 
 use super::backlog::Backlog;
 use super::container;
-use super::fault::buffered_output;
+use super::fault::{buffered_output, trace};
 use super::launch::{self, Launch};
 use super::sys::{self, Leads};
 use super::work::{failure, refusal};
@@ -106,6 +106,7 @@ impl Services {
             }
             None => {}
         }
+        let _mark = trace::mark_start(&name);
         let (leader, output) = launch(program, base).map_err(|failure| Failure {
             operation: format!("{} for the service `{name}`", failure.operation),
             cause: failure.cause,

@@ -73,13 +73,66 @@ pub(super) fn group_of(pid: i32) -> i32 {
     unsafe { libc::getpgid(pid) }
 }
 
-/// Asks a thread to stop until the calling thread has ended.
-pub(super) fn interrupt(thread: i32) -> io::Result<()> {
+/// The options of ptrace(2) that mark stops at calls, and follow threads, children and programs.
+pub(super) const FOLLOW: usize = (libc::PTRACE_O_TRACESYSGOOD
+    | libc::PTRACE_O_TRACECLONE
+    | libc::PTRACE_O_TRACEFORK
+    | libc::PTRACE_O_TRACEVFORK
+    | libc::PTRACE_O_TRACEEXEC) as usize;
+
+/// Traces a thread until the calling thread has ended, and asks it to stop.
+pub(super) fn interrupt(thread: i32, options: usize) -> io::Result<()> {
     // SAFETY: these requests take only numbers.
     unsafe {
-        check(libc::ptrace(libc::PTRACE_SEIZE, thread, 0_usize, 0_usize) as _)?;
+        check(libc::ptrace(libc::PTRACE_SEIZE, thread, 0_usize, options) as _)?;
         check(libc::ptrace(libc::PTRACE_INTERRUPT, thread, 0_usize, 0_usize) as _)
     }
+}
+
+/// The ways to end a stop of a traced thread.
+pub(super) enum Resume {
+    ToNextCall = libc::PTRACE_SYSCALL as isize,
+    ToNextEvent = libc::PTRACE_CONT as isize,
+    StayStopped = libc::PTRACE_LISTEN as isize,
+    Detach = libc::PTRACE_DETACH as isize,
+}
+
+/// Resumes a thread with a signal, or with 0. That fails only if the thread was killed.
+pub(super) fn resume(thread: i32, how: Resume, signal: i32) {
+    // SAFETY: these requests take only numbers.
+    unsafe { libc::ptrace(how as _, thread, 0_usize, signal as usize) };
+}
+
+/// Waits for a traced thread, and returns it with the code of its stop, or without one if it has
+/// ended. The event stays until [`resume`] or [`consume_event`]. Returns `None` if none is left.
+pub(super) fn peek_tracee() -> Option<(i32, Option<i32>)> {
+    wait_id(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT)
+}
+
+/// Removes a thread's event of the kind `WEXITED` or `WSTOPPED`.
+pub(super) fn consume_event(thread: i32, kind: i32) {
+    wait_id(libc::P_PID, thread, kind | libc::WNOHANG);
+}
+
+fn wait_id(kind: libc::idtype_t, id: i32, options: i32) -> Option<(i32, Option<i32>)> {
+    // SAFETY: all zeros is a value of this structure, and the call sets the fields that are read.
+    unsafe {
+        let (mut info, options) = (std::mem::zeroed(), options | libc::__WALL);
+        check(libc::waitid(kind, id as _, &raw mut info, options)).ok()?;
+        let stop = (info.si_code == libc::CLD_TRAPPED).then(|| info.si_status());
+        Some((info.si_pid(), stop))
+    }
+}
+
+/// Returns the number and the first arguments of the 64-bit call that a stopped thread enters.
+pub(super) fn entered_call(thread: i32) -> Option<(i64, [u64; 4])> {
+    let (request, mut info) = (libc::PTRACE_GET_SYSCALL_INFO, [0_u64; 8]);
+    // SAFETY: the kernel writes no more than the given size.
+    unsafe { libc::ptrace(request, thread, size_of_val(&info), &raw mut info) };
+    // `ptrace_syscall_info` begins with the kind of the stop and the architecture.
+    let [head, _, _, number, arguments @ ..] = info;
+    let is_entry = head as u8 == libc::PTRACE_SYSCALL_INFO_ENTRY;
+    (is_entry && head >> 63 == 1).then_some((number.cast_signed(), arguments))
 }
 
 /// Returns the general registers of a thread, once [`interrupt`] has stopped it.

@@ -10,4 +10,5 @@ mod requests;
 mod services;
 mod support;
 mod terminals;
+mod trace;
 mod watcher;

@@ -193,6 +193,9 @@ async fn disconnect_all(subjects: &mut [CheckpointTarget<'_>]) -> Result<(), Che
         }
     }
     // An agent does not disconnect while a command runs.
+    for subject in subjects.iter() {
+        subject.machine.end_traces_without_hit().await;
+    }
     let machines = subjects.iter().map(|subject| subject.machine);
     let suspending = Vec::from_iter(machines.map(Machine::suspend_health_checks));
     let _suspensions = join_all(suspending).await;

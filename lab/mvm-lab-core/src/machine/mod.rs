@@ -23,6 +23,7 @@ mod shutdown;
 mod start;
 mod state;
 mod terminal;
+mod trace;
 mod units;
 mod versions;
 
@@ -71,6 +72,7 @@ use crate::{
 };
 
 pub use mvm_agent::fault::ThreadPauses;
+pub use mvm_agent::trace::{FileCall, FilePoint, TraceFrom, TraceReport, TraceTarget};
 
 pub use self::{
     client_port::{ClientCut, ClientPort, Lost, PortState},
@@ -81,12 +83,13 @@ pub use self::{
     server::Server,
     start::StartBy,
     terminal::{Terminal, TerminalInput, TerminalOptions, WindowSize},
+    trace::Trace,
     units::UnitState,
 };
 pub(crate) use self::{
     container::{DependencyWait, Readiness},
     error::START,
-    faults::{SavedFaults, inject},
+    faults::{Cue, SavedFaults, inject},
     shortage::{MemoryDenial, is_out_of_memory},
     start::copy_memory,
     state::QemuGuard,

@@ -32,6 +32,7 @@ impl Machine {
             return Err(error);
         }
         let _shutting_down = self.gates.shutdown.lock().await;
+        self.end_traces().await;
         self.publish(Activity::ShuttingDown);
         let enough = async {
             tokio::select! {

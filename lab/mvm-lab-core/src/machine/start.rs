@@ -154,6 +154,7 @@ impl Machine {
         if ordering == DependencyWait::NoServices {
             return Ok(());
         }
+        self.attach_waiting_tracers().await;
         self.release_units().await?;
         self.apply_clock().await?;
         let services = self.member().config.services.iter();

@@ -20,6 +20,7 @@ use tokio::{
 use super::{
     Machine,
     faults::{CpuLimiter, MachineFaults},
+    trace::TraceState,
 };
 
 pub(super) struct RuntimeState {
@@ -30,6 +31,7 @@ pub(super) struct RuntimeState {
     /// may still wait for a dependency after its machine has crashed and started again.
     pub(super) pending_starts: usize,
     pub(super) faults: MachineFaults,
+    pub(super) traces: Vec<Arc<TraceState>>,
     pub(super) limiter: Option<CpuLimiter>,
     /// The gateway of the latest start, if the machine has the public network.
     pub(super) gateway: Option<Gateway>,
@@ -55,6 +57,7 @@ impl RuntimeState {
             lifecycle: Lifecycle::Unused,
             pending_starts: 0,
             faults: MachineFaults::default(),
+            traces: Vec::new(),
             limiter: None,
             gateway: None,
             connection: None,

@@ -18,7 +18,7 @@ use super::{
     log::{IncidentLog, Phase},
     output::{SIGKILL, is_panic, shortened, signal_of},
 };
-use crate::activity::Activity;
+use crate::{activity::Activity, event::milliseconds};
 
 /// The report of a kill under memory pressure may arrive this long after the pressure has ended.
 const PRESSURE_AFTERMATH: Duration = Duration::from_secs(10);
@@ -29,6 +29,8 @@ const FULL_DISK_AFTERMATH: Duration = Duration::from_secs(30);
 const KILL_AFTERMATH: Duration = Duration::from_secs(300);
 /// Exits stay expected for this time after an outage, as a server may take long to shut down.
 const OPERATION_AFTERMATH: Duration = Duration::from_secs(30);
+/// A process that a tracer has disturbed may take this long to end, and to be reported.
+const TRACE_AFTERMATH: Duration = Duration::from_secs(5);
 /// Many programs panic after a failed assertion. The end of a service is reported within the first
 /// time, and that of a unit, whose journal lags, within the second.
 const KNOWN_FAILURE_AFTERMATH: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
@@ -139,8 +141,21 @@ impl IncidentDetector {
         let Some(machine) = self.machines.get_mut(name) else {
             return;
         };
+        // Processes that start from now on owe nothing to the traces that have ended.
+        if let Activity::Connected | Activity::ServiceStarting(_) | Activity::Killing(_) = activity
+        {
+            for (_, last) in &mut machine.traces {
+                *last = last.map(|last| last.min(milliseconds(now)));
+            }
+        }
         let boot = &mut machine.boot;
         match activity {
+            Activity::Tracing => machine.traces.push((milliseconds(now), None)),
+            Activity::Traced => {
+                if let Some((_, last)) = machine.traces.iter_mut().find(|it| it.1.is_none()) {
+                    *last = Some(milliseconds(now + TRACE_AFTERMATH));
+                }
+            }
             Activity::Connected => {
                 *boot = BootState::default();
                 machine.dumps.running = 0;
@@ -471,6 +486,12 @@ impl IncidentDetector {
             new.kind = IncidentKind::Exit;
             new.status += " at its start";
         }
+        let mut traces = self
+            .machines
+            .get(&new.machine)
+            .into_iter()
+            .flat_map(|it| &it.traces);
+        new.is_traced = traces.any(|it| (it.0..=it.1.unwrap_or(u64::MAX)).contains(&new.at_ms));
         self.log.add(new);
     }
 }

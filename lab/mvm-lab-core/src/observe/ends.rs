@@ -43,6 +43,8 @@ pub(super) struct WatchedMachine {
     pub(super) excused_until: Duration,
     /// Injected pressure explains a lack of memory before this time.
     pub(super) pressed_until: Duration,
+    /// The first and last millisecond in which each trace may cause incidents, once known.
+    pub(super) traces: Vec<(u64, Option<u64>)>,
     pub(super) last_known_failure: Option<Duration>,
     pub(super) is_damaged: bool,
     pub(super) expected: ExpectedEnds,

@@ -39,6 +39,9 @@ pub struct Incident {
     /// Whether it is a crash only if its service does not start later.
     #[serde(skip)]
     pub(super) is_provisional: bool,
+    /// Whether a tracer may have caused it.
+    #[serde(skip)]
+    pub(super) is_traced: bool,
 }
 
 /// The kind of an [`Incident`].
@@ -94,6 +97,7 @@ impl Incident {
             subject: None,
             is_excused: false,
             is_provisional: false,
+            is_traced: false,
         }
     }
 

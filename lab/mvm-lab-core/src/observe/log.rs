@@ -62,6 +62,7 @@ impl IncidentLog {
         // The kernel's messages have process ids and addresses.
         let is_same = |old: &&mut Incident| {
             (&old.machine, &old.service, old.kind) == (&new.machine, &new.service, new.kind)
+                && old.fails == new.fails
                 && (old.status == new.status || new.kind.remedy().is_some())
         };
         if let Some(old) = self.incidents.iter_mut().find(is_same) {
@@ -144,8 +145,10 @@ impl IncidentLog {
         };
         // The kernel's report of the same shortage names no service.
         let subject = subject.filter(|_| code != Code::OutOfMemory);
+        let doubt = || Evidence::new(Code::Traced, "the lab was tracing file calls there");
         self.locate(code, &incident.machine, subject)
             .at(incident.at_ms)
+            .with_doubts(incident.is_traced.then(|| doubt().on(&incident.machine)))
     }
 
     fn locate(&self, code: Code, machine: &str, service: Option<&str>) -> Evidence {

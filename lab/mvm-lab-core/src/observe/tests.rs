@@ -96,6 +96,16 @@ fn a_known_failure_excuses_only_a_crash_soon_after_it_on_its_machine() {
 }
 
 #[test]
+fn a_crash_under_a_tracer_fails_only_if_it_recurs_without_it() {
+    let (kill, start) = (Killing("db"), ServiceStarting("db"));
+    check("", &[Tracing, start, ABORT], "Crash");
+    check("", &[Tracing, Traced, ABORT, start, ABORT], "Crash Crash!");
+    check("", &[Tracing, Traced, kill, start, ABORT], "Crash!");
+    check("", &[Tracing, Tracing, Traced, kill, start, ABORT], "Crash");
+    check("", &[ABORT, Tracing], "Crash!");
+}
+
+#[test]
 fn crashes_differ_from_deliberate_exits() {
     let java = "Exception in thread \"main\" java.lang.Error\n        at A.main(A.java:3)";
     for (output, status, expected) in [

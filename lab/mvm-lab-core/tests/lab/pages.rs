@@ -48,6 +48,8 @@ fn the_examples_in_python_pass() {
     // These machines have no etcd. The first example of the faults writes this file.
     let script = script.replace("etcdctl", "echo");
     let script = script.replace("/var/lib/etcd/**/*.wal", "/data/log");
+    // Nor NATS.
+    let script = script.replace("with node.hold_at(", "if False:\n  with node.hold_at(");
     // Nor a workload.
     let script = script.replace("workload.run()", "pass");
     let report = run_texts("pages", &topology, &script).report;

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from mvm_ci_driver.duration import Duration, seconds
+from mvm_ci_driver.duration import DEFAULT, Duration, left, seconds
 
 if TYPE_CHECKING:
     from mvm_ci_driver.engine import Engine
@@ -71,6 +71,32 @@ def is_several(machines: Any) -> bool:
 def names_of(machines: Iterable[Any]) -> list[str]:
     """The names of machines that are given one by one, in lists, or both."""
     return [name for each in machines for name in (names_of(each) if is_several(each) else [name_of(each)])]
+
+
+class Hold:
+    """A file call at which processes are held, until the end of the `with` statement."""
+
+    def __init__(self, machine: Machine, number: int) -> None:
+        self._machine = machine
+        self._number = number
+        self._copy: int = machine._engine.copy
+
+    def wait(self, timeout: Duration | None = DEFAULT) -> str:
+        """Waits until the processes are held, and returns the path in the call."""
+        self._machine._engine.check_copy(self._copy, self)
+        path = self._machine._wait("wait_for_hold", number=self._number, timeout=left(timeout))
+        return str(path)
+
+    def __enter__(self) -> Hold:  # noqa: PYI034 (`Self` needs Python 3.11)
+        return self
+
+    def __exit__(self, error: type[BaseException] | None, *_details: object) -> None:
+        self._machine._engine.check_copy(self._copy, self)
+        try:
+            if error is None:
+                self._machine._tell("wait_for_hold", number=self._number, timeout=0)
+        finally:
+            self._machine._tell("release_hold", number=self._number)
 
 
 class Clock:

@@ -12,7 +12,7 @@ from mvm_ci_driver import evidence
 from mvm_ci_driver.duration import DEFAULT, Duration, left, seconds
 from mvm_ci_driver.engine import Engine
 from mvm_ci_driver.errors import RequestedAssertionFailed, not_there
-from mvm_ci_driver.faults import Clock, Disk, Fault, faults_of, inject
+from mvm_ci_driver.faults import Clock, Disk, Fault, Hold, faults_of, inject
 from mvm_ci_driver.log import Logger
 
 # Placeholders for an exit status that was not requested.
@@ -277,6 +277,13 @@ class Machine:
         for fault, stopped in zip(stops, names):
             if stopped == name:
                 fault.revert()
+
+    def hold_at(
+        self, name: str, call: str, files: str, *, occurrence: int = 1, next_start: bool = False
+    ) -> Hold:
+        """Holds processes, selected as for `kill`, before a call on a file that matches a glob."""
+        point = {"call": call, "files": files, "occurrence": occurrence}
+        return Hold(self, self._ask("hold_at", process=name, next_start=next_start, **point))
 
     def restart_service(self, name: str) -> None:
         """Restarts a service of the topology, or a systemd unit."""

@@ -122,6 +122,7 @@ fn changes_machine(verb: &MachineVerb) -> bool {
             | MachineVerb::Resume
             | MachineVerb::SwitchVersion { .. }
             | MachineVerb::Block { .. }
+            | MachineVerb::HoldAt(_)
             | MachineVerb::ClearClock
             | MachineVerb::ClearDisk { .. }
     )

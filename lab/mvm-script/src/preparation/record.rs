@@ -109,6 +109,9 @@ fn machine_role(verb: &MachineVerb) -> RequestRole<'static> {
         Verb::CopyFromMachine { .. } | Verb::Core { .. } => {
             RequestRole::Uncacheable("copies files to the host")
         }
+        Verb::HoldAt(_) | Verb::WaitForHold { .. } | Verb::ReleaseHold { .. } => {
+            RequestRole::Uncacheable(INJECTS)
+        }
         Verb::ForwardPort { .. } => RequestRole::Uncacheable("forwards a port"),
         Verb::Crash | Verb::Block { .. } => RequestRole::Uncacheable(INJECTS),
         Verb::Start { allow_reboot: true } | Verb::Forget => {

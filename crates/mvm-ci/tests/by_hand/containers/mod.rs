@@ -6,6 +6,7 @@ mod deterministic;
 mod entry_points;
 mod environment;
 mod health;
+mod holds;
 mod jobs;
 #[cfg(target_arch = "x86_64")]
 mod kvm;

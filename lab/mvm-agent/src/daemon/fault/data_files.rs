@@ -56,20 +56,21 @@ fn beside(files: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
 /// Whether a path names a regular file on a disk, in a folder that may hold data.
 fn is_stored(path: &Path) -> bool {
     let device = |folder: &Path| fs::metadata(folder).ok().map(|folder| folder.dev());
-    // All of a container's root is on its disk, and some images keep their data in `/tmp`.
-    let is_container = is_container_machine();
-    let not_data = if is_container {
-        &NOT_DATA[..2]
-    } else {
-        &NOT_DATA
-    };
-    path.is_absolute()
-        && !is_skipped(path)
-        && !not_data.iter().any(|folder| path.starts_with(folder))
+    may_hold_data(path)
         && fs::symlink_metadata(path).is_ok_and(|file| file.is_file())
         // Changes of a machine's root stay in memory.
-        && (is_container || path.parent().and_then(device) != device(Path::new("/")))
+        && (is_container_machine() || path.parent().and_then(device) != device(Path::new("/")))
         && rustix::fs::statfs(path).is_ok_and(|system| !IN_MEMORY.contains(&(system.f_type as u32)))
+}
+
+/// Whether a path is in a folder that may hold data.
+pub(super) fn may_hold_data(path: &Path) -> bool {
+    let is_in = |folders: &[&str]| folders.iter().any(|folder| path.starts_with(folder));
+    path.is_absolute()
+        && !is_skipped(path)
+        && !is_in(&NOT_DATA[..2])
+        // All of a container's root is on its disk, and some images keep their data in `/tmp`.
+        && (!is_in(&NOT_DATA[2..]) || is_container_machine())
 }
 
 fn has_content(path: &Path) -> bool {

@@ -12,6 +12,7 @@ mod select;
 mod server;
 mod signal;
 mod threads;
+pub(super) mod trace;
 
 use std::io::{self, Write};
 
@@ -34,10 +35,13 @@ pub fn fault(order: &str, output: &mut impl Write) -> io::Result<()> {
 fn carry_out(order: Order) -> io::Result<Answer> {
     let mut answer = Answer::default();
     match order {
-        Order::Signal(selector, signal) => {
-            answer.processes = signal::selected(&selector, signal)?;
+        Order::Signal(ref selector, signal) | Order::SignalOnCue(ref selector, signal) => {
+            if matches!(order, Order::SignalOnCue(..)) {
+                answer.processes = signal::stop_on_cue(selector)?;
+            }
+            answer.processes = signal::selected(selector, signal, answer.processes)?;
             if answer.processes.is_empty() {
-                return Err(select::none_found(&selector, &process::list()?));
+                return Err(select::none_found(selector, &process::list()?));
             }
         }
         Order::SignalEach(processes, signal) => answer.processes = signal::each(&processes, signal),
@@ -62,7 +66,7 @@ pub(super) fn kill(name: &str) -> Result<u32, Failure> {
         name: name.to_owned(),
         ..Selector::default()
     };
-    let killed = signal::selected(&selector, Signal::Kill);
+    let killed = signal::selected(&selector, Signal::Kill, Vec::new());
     let killed = killed.map_err(|error| failure("list the processes", &error))?;
     Ok(u32::try_from(killed.len()).unwrap_or(u32::MAX))
 }

@@ -11,7 +11,7 @@ use crate::daemon::container::SUPERVISOR;
 use crate::fault::ProcessId;
 
 /// The kernel appends this to the path of a program whose file was removed or replaced.
-const REMOVED: &str = " (deleted)";
+pub(super) const REMOVED: &str = " (deleted)";
 /// The kernel's flags `PF_EXITING` and `PF_KTHREAD`.
 const EXITING: u32 = 0x4;
 const KERNEL_THREAD: u32 = 0x0020_0000;
@@ -114,6 +114,20 @@ pub(super) fn list() -> io::Result<Vec<Process>> {
 pub(super) fn pids() -> io::Result<impl Iterator<Item = i32>> {
     let entries = fs::read_dir("/proc")?.flatten();
     Ok(entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()))
+}
+
+pub(super) fn thread_ids(pid: i32) -> impl Iterator<Item = i32> {
+    let entries = fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten();
+    entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+}
+
+/// Returns a value of `/proc/PID/status`, which is empty if the thread is gone.
+pub(super) fn status_field(thread: i32, key: &str) -> String {
+    let status = text(format!("/proc/{thread}/status"));
+    let value = status.lines().find_map(|line| line.strip_prefix(key));
+    value.unwrap_or_default().trim().to_owned()
 }
 
 /// Lists the descriptors of a process: the link of each, and its target.

@@ -51,9 +51,19 @@ pub(super) fn select<'p>(selector: &Selector, all: &'p [Process]) -> Vec<&'p Pro
     if let Some(group) = selector.services.get(service) {
         return filter(&|process| is_in_service(process, *group, all));
     }
-    let units = [selector.unit.clone(), real_unit(service)];
-    let is_meant = |unit: &String| units.contains(unit) || units.contains(&template(unit));
-    filter(&|process| process.units.iter().any(is_meant))
+    let names = unit_names(selector);
+    filter(&|process| has_unit(&process.units, &names))
+}
+
+/// Returns the names that the selector's unit may have.
+pub(super) fn unit_names(Selector { unit, .. }: &Selector) -> [String; 2] {
+    let service = unit.strip_suffix(".service").unwrap_or(unit);
+    [unit.clone(), real_unit(service)]
+}
+
+pub(super) fn has_unit(units: &[String], names: &[String]) -> bool {
+    let is_meant = |unit: &String| names.contains(unit) || names.contains(&template(unit));
+    units.iter().any(is_meant)
 }
 
 /// Returns the sockets of the server on a port, named as the targets of descriptors. If servers share the port at different

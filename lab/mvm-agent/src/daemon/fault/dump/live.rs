@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use super::{elf::Core, memory, store};
-use crate::daemon::fault::process::{self, Process, text};
+use crate::daemon::fault::process::{self, Process, text, thread_ids};
 use crate::daemon::sys;
 use crate::fault::Answer;
 
@@ -68,7 +68,7 @@ pub(in crate::daemon::fault) fn save_live(
 
 fn capture(pid: i32, bytes_max: usize) -> io::Result<Core> {
     let (mut core, began) = (Core::default(), Instant::now());
-    for id in Vec::from_iter(thread_ids(pid).filter(|id| sys::interrupt(*id).is_ok())) {
+    for id in Vec::from_iter(thread_ids(pid).filter(|id| sys::interrupt(*id, 0).is_ok())) {
         while sys::registers(id).is_err() && began.elapsed() < STOP_TIME {
             thread::sleep(Duration::from_millis(1));
         }
@@ -81,11 +81,4 @@ fn capture(pid: i32, bytes_max: usize) -> io::Result<Core> {
     }
     core.add_auxiliary_vector(&fs::read(format!("/proc/{pid}/auxv"))?);
     memory::capture(&mut core, pid, bytes_max, STOP_TIME).map(|()| core)
-}
-
-fn thread_ids(pid: i32) -> impl Iterator<Item = i32> {
-    let entries = fs::read_dir(format!("/proc/{pid}/task"))
-        .into_iter()
-        .flatten();
-    entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
 }

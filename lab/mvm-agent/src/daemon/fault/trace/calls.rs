@@ -1,0 +1,127 @@
+//! Decodes the file calls of stopped threads. It reads only `/proc`, because a disk may stall.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use glob::Pattern;
+
+use crate::daemon::fault::{data_files::may_hold_data, process::REMOVED};
+use crate::daemon::sys;
+use crate::trace::{FileCall, FilePoint};
+
+/// The crate `libc` lacks these numbers for arm64.
+const RENAMEAT: i64 = if cfg!(target_arch = "x86_64") {
+    264
+} else {
+    38
+};
+const SENDFILE: i64 = if cfg!(target_arch = "x86_64") { 40 } else { 71 };
+const SYNC_RANGE: i64 = if cfg!(target_arch = "x86_64") {
+    277
+} else {
+    84
+};
+const CWD: u64 = libc::AT_FDCWD as u64;
+
+pub(super) struct Call {
+    kind: FileCall,
+    /// A rename has its new name first.
+    paths: Vec<String>,
+    /// Whether it writes to standard output or error, which are logs.
+    is_output: bool,
+}
+
+impl Call {
+    pub(super) fn point(&self) -> Option<FilePoint> {
+        let (call, file) = (self.kind, pattern(self.data_path()?));
+        Some(FilePoint { call, file })
+    }
+
+    pub(super) fn matching_path(
+        &self,
+        point: &FilePoint,
+        glob: Option<&Pattern>,
+    ) -> Option<&String> {
+        match glob {
+            _ if self.kind != point.call => None,
+            Some(glob) => self.paths.iter().find(|path| glob.matches(path)),
+            None => self.data_path().filter(|path| pattern(path) == point.file),
+        }
+    }
+
+    fn data_path(&self) -> Option<&String> {
+        self.paths
+            .iter()
+            .find(|it| !self.is_output && may_hold_data(Path::new(it)))
+    }
+}
+
+/// Returns the file call that a thread is about to make, if any.
+pub(super) fn entered_by(thread: i32) -> Option<Call> {
+    use FileCall::{Create, Mkdir, Remove, Rename, Resize, Sync, Write};
+    let (number, [a, b, c, d]) = sys::entered_call(thread)?;
+    let open = |descriptor| path_of(thread, descriptor);
+    let at = |directory, address| path_at(thread, directory, address);
+    let creates = |flags: u64| flags as i32 & (libc::O_CREAT | libc::O_TRUNC) != 0;
+    let (kind, path, old_path) = match number {
+        libc::SYS_write | libc::SYS_writev | SENDFILE => (Write, open(a), None),
+        libc::SYS_pwrite64 | libc::SYS_pwritev | libc::SYS_pwritev2 => (Write, open(a), None),
+        libc::SYS_copy_file_range | libc::SYS_splice => (Write, open(c), None),
+        libc::SYS_fsync | libc::SYS_fdatasync | SYNC_RANGE => (Sync, open(a), None),
+        libc::SYS_ftruncate | libc::SYS_fallocate => (Resize, open(a), None),
+        libc::SYS_truncate => (Resize, at(CWD, a), None),
+        libc::SYS_openat if creates(c) => (Create, at(a, b), None),
+        libc::SYS_linkat => (Create, at(c, d), None),
+        libc::SYS_symlinkat => (Create, at(b, c), None),
+        RENAMEAT | libc::SYS_renameat2 => (Rename, at(c, d), at(a, b)),
+        libc::SYS_unlinkat => (Remove, at(a, b), None),
+        libc::SYS_mkdirat => (Mkdir, at(a, b), None),
+        #[cfg(target_arch = "x86_64")]
+        _ => match number {
+            libc::SYS_open if creates(b) => (Create, at(CWD, a), None),
+            libc::SYS_creat => (Create, at(CWD, a), None),
+            libc::SYS_link | libc::SYS_symlink => (Create, at(CWD, b), None),
+            libc::SYS_rename => (Rename, at(CWD, b), at(CWD, a)),
+            libc::SYS_unlink | libc::SYS_rmdir => (Remove, at(CWD, a), None),
+            libc::SYS_mkdir => (Mkdir, at(CWD, a), None),
+            _ => return None,
+        },
+        #[cfg(not(target_arch = "x86_64"))]
+        _ => return None,
+    };
+    let paths = [path?].into_iter().chain(old_path);
+    Some(Call {
+        kind,
+        paths: paths.map(|it| it.to_string_lossy().into_owned()).collect(),
+        is_output: kind == Write && matches!(a, 1 | 2),
+    })
+}
+
+/// Returns `None` for sockets, pipes and files without a name.
+fn path_of(thread: i32, descriptor: u64) -> Option<PathBuf> {
+    let link = match descriptor as i32 {
+        libc::AT_FDCWD => format!("/proc/{thread}/cwd"),
+        number => format!("/proc/{thread}/fd/{number}"),
+    };
+    let path = fs::read_link(link).ok();
+    path.filter(|it| it.is_absolute() && !it.to_string_lossy().ends_with(REMOVED))
+}
+
+fn path_at(thread: i32, directory: u64, address: u64) -> Option<PathBuf> {
+    let mut memory = File::open(format!("/proc/{thread}/mem")).ok()?;
+    memory.seek(SeekFrom::Start(address)).ok()?;
+    let memory = BufReader::with_capacity(128, memory.take(libc::PATH_MAX as u64));
+    let mut path = PathBuf::from(&*String::from_utf8_lossy(&memory.split(0).next()?.ok()?));
+    if path.is_relative() {
+        path = path_of(thread, directory)?.join(path);
+    }
+    Some(path.components().collect())
+}
+
+fn pattern(path: &str) -> String {
+    let characters = Vec::from_iter(path.chars());
+    let words = characters.chunk_by(|one, next| one.is_alphanumeric() && next.is_alphanumeric());
+    let varies = |word: &[char]| word.iter().any(char::is_ascii_digit);
+    String::from_iter(words.flat_map(|word| if varies(word) { &['*'] } else { word }))
+}

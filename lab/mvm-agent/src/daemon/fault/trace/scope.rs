@@ -1,0 +1,124 @@
+//! Attaches the tracer, and decides which threads belong to the traced service.
+//!
+//! To see a program from its first instruction, the tracer follows the forks of the process that
+//! will start it: the daemon, a container's supervisor or systemd. These never stop at calls.
+
+use std::collections::BTreeSet;
+use std::os::{fd::OwnedFd, unix::process::parent_id};
+use std::{fs, io};
+
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use crate::daemon::fault::process::{self, Status, status_field, text};
+use crate::daemon::{fault::select, sys};
+use crate::trace::{TraceFrom, TraceOrder};
+
+const START_MARK: &str = "mvm-start-";
+
+/// Returns a descriptor that shows a tracer which service the daemon's next child will be.
+pub(in crate::daemon) fn mark_start(service: &str) -> Option<OwnedFd> {
+    memfd_create(format!("{START_MARK}{service}"), MemfdFlags::CLOEXEC).ok()
+}
+
+pub(super) enum Role {
+    Member,
+    /// It may start or become a member.
+    Launcher,
+    Unrelated,
+}
+
+pub(super) enum Scope {
+    Running,
+    NextService(String),
+    NextUnit([String; 2]),
+}
+
+impl Scope {
+    pub(super) fn attach(order: &TraceOrder) -> io::Result<Scope> {
+        let selector = &order.selector;
+        match (order.from, &order.service) {
+            (TraceFrom::Now, _) => {
+                let all = process::list()?;
+                let selected = select::select(selector, &all).into_iter();
+                match seize_families(selected.map(|it| it.status.id.pid).collect())? {
+                    0 => Err(select::none_found(selector, &all)),
+                    _ => Ok(Scope::Running),
+                }
+            }
+            (TraceFrom::NextStart, Some(service)) => {
+                seize(parent_id().cast_signed())?;
+                let leader = selector
+                    .services
+                    .get(service)
+                    .and_then(|it| Status::of(*it));
+                if let Some(supervisor) = leader.filter(Status::is_supervisor) {
+                    seize(supervisor.id.pid)?;
+                }
+                Ok(Scope::NextService(service.clone()))
+            }
+            (TraceFrom::NextStart, None) => {
+                seize(1).map(|_| Scope::NextUnit(select::unit_names(selector)))
+            }
+        }
+    }
+
+    pub(super) fn role_of(&self, thread: i32) -> Role {
+        let program = || fs::read_link(format!("/proc/{thread}/exe")).unwrap_or_default();
+        let daemon = parent_id().cast_signed();
+        match self {
+            // A child leaves the daemon's group after its first stop.
+            Scope::NextService(name) if sys::group_of(thread) == sys::group_of(daemon) => {
+                let mark = format!("/memfd:{START_MARK}{name} (deleted)");
+                let is_start = process::descriptors(thread).any(|it| it.1.as_os_str() == &*mark);
+                match (thread == daemon, is_start) {
+                    (true, false) | (false, true) => Role::Launcher,
+                    (true, true) | (false, false) => Role::Unrelated,
+                }
+            }
+            Scope::NextUnit(names) => {
+                if ["systemd", "systemd-executor"]
+                    .iter()
+                    .any(|it| program().ends_with(it))
+                {
+                    Role::Launcher
+                } else if select::has_unit(&process::units_of(thread), names) {
+                    Role::Member
+                } else {
+                    Role::Unrelated
+                }
+            }
+            _ if fs::read_link("/proc/self/exe").is_ok_and(|it| it == program()) => Role::Launcher,
+            Scope::Running | Scope::NextService(_) => Role::Member,
+        }
+    }
+}
+
+/// Attaches to all threads of these processes and their descendants, and returns their number.
+fn seize_families(mut pids: Vec<i32>) -> io::Result<usize> {
+    let (mut seen, mut count) = (BTreeSet::new(), 0);
+    while let Some(pid) = pids.pop() {
+        let new = Vec::from_iter(process::thread_ids(pid).filter(|id| seen.insert(*id)));
+        // They may start further threads until they are attached.
+        pids.extend(new.first().map(|_| pid));
+        for thread in new {
+            count += usize::from(seize(thread)?);
+            let children = text(format!("/proc/{pid}/task/{thread}/children"));
+            pids.extend(children.split(' ').flat_map(str::parse::<i32>));
+        }
+    }
+    Ok(count)
+}
+
+/// Returns false for a thread that is ending, or that the kernel has attached for us.
+fn seize(thread: i32) -> io::Result<bool> {
+    let Err(error) = sys::interrupt(thread, sys::FOLLOW) else {
+        return Ok(true);
+    };
+    let why = match status_field(thread, "TracerPid:").parse().unwrap_or(0) {
+        _ if Status::of(thread).is_none_or(|it| it.is_ending()) => return Ok(false),
+        tracer if tracer == std::process::id() => return Ok(false),
+        0 => error.to_string(),
+        _ => "it is already traced".to_owned(),
+    };
+    Err(io::Error::other(format!("process {thread}: {why}")))
+}
