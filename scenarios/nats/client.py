@@ -8,7 +8,7 @@ import uuid
 from collections.abc import Iterator
 from typing import Any
 
-STREAM = {"name": "S", "subjects": ["s.*"], "num_replicas": 3, "allow_direct": True}
+STREAM = {"name": "S", "subjects": ["s.*"], "allow_direct": True}
 HELLO = 'CONNECT {"verbose": false, "headers": true, "no_responders": true}'
 
 
@@ -19,7 +19,8 @@ def ask(subject: str, value: object) -> Iterator[tuple[dict[str, str], Any]]:
         if "MSG" in words[0] and len(data := lines.read(size := int(words[-1]) + 2)) == size and words[1] == reply:
             head, _, payload = data[:-2].decode().rpartition("\r\n\r\n")
             if head.startswith("NATS/1.0 503"):  # The request went to nobody.
-                raise ConnectionRefusedError("no responders")
+                missing = single and not subject.endswith("NAMES") and "S" not in streams()
+                raise ConnectionRefusedError("missing: the stream" if missing else "no responders")
             if re.match(r"NATS/1.0 (?!204|404)", head) or '"error":' in payload:  # These two end a batch.
                 raise OSError(payload or head)
             yield dict(re.findall(r"(\S+): (\S+)", head)), json.loads(payload or "null")
@@ -33,7 +34,30 @@ def poll(key: str, start: int, previous: str = "0") -> Iterator[list[int]]:
         yield [int(previous := headers["Nats-Sequence"]), value]
 
 
-address, inbox = json.loads(input())["value"]["address"].split(":"), ""
+def api(request: str, value: object) -> Any:
+    return next(ask(f"$JS.API.STREAM.{request}", value))[1]
+
+
+def streams() -> list[str]:
+    return api("NAMES", {})["streams"] or []
+
+
+def maintain(operation: str) -> None:
+    """Purges and erases only its own messages, which lie between those of the workload."""
+    if operation == "update":
+        api("UPDATE.S", stream | {"description": inbox})
+    elif operation == "step-down":
+        api("LEADER.STEPDOWN.S", {})
+    elif operation == "erase":
+        api("MSG.DELETE.S", {"seq": next(ask("s.erased", 0))[1]["seq"]})
+    else:
+        next(ask("s.purged", 0))
+        api("PURGE.S", {"filter": "s.purged"})
+
+
+cluster, inbox = json.loads(input())["value"], ""
+address, single = cluster["address"].split(":"), len(cluster["nodes"]) == 1
+stream = STREAM | {"num_replicas": len(cluster["nodes"])}
 print('{"type": "ok"}')
 for op in map(json.loads, sys.stdin):
     outcome: dict[str, object] = {"type": "ok"}
@@ -43,9 +67,15 @@ for op in map(json.loads, sys.stdin):
             lines, inbox = server.makefile("rb"), f"_INBOX.{uuid.uuid4()}"
             server.sendall(f"{HELLO}\r\nSUB {inbox}.* 1\r\n".encode())
         if op["f"] == "setup":
-            next(ask("$JS.API.STREAM.CREATE.S", STREAM))
-        elif op["f"] == "leader":
-            outcome["value"] = next(ask("$JS.API.STREAM.INFO.S", {}))[1]["cluster"].get("leader")
+            if not single:
+                api("CREATE.S", stream)
+            elif "CREATED" not in streams():  # Creating a lost stream again would repair it.
+                api("CREATE.S", stream)
+                api("CREATE.CREATED", {"name": "CREATED"})
+        elif op["f"] == "step":
+            maintain(op["key"])
+        elif op["f"] == "leader" and not single:
+            outcome["value"] = api("INFO.S", {})["cluster"].get("leader")
         elif op["f"] == "send":
             outcome["value"] = next(ask(f"s.{op['key']}", op["value"]))[1]["seq"]
         elif op["f"] == "poll":

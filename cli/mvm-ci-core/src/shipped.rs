@@ -125,6 +125,18 @@ pub(crate) const SCENARIOS: [EmbeddedTest; 17] = [
     ),
     shipped!(
         "../../../scenarios",
+        "beanstalkd",
+        ["topology.toml", "client.py"],
+        "the jobs of beanstalkd under faults"
+    ),
+    shipped!(
+        "../../../scenarios",
+        "valkey",
+        ["topology.toml"],
+        "the writes of one Valkey server under faults"
+    ),
+    shipped!(
+        "../../../scenarios",
         "etcd",
         ["topology.toml", "test.py"],
         "a script tests three etcd servers"

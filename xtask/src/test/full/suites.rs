@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn the_default_leaves_out_the_gate_and_the_release_suite() {
-        let release = "semver nats galera patroni tsoracle ursula hiqlite-workload docker install-bookworm install-trixie";
+        let release = "semver nats beanstalkd valkey galera patroni tsoracle ursula hiqlite-workload docker install-bookworm install-trixie";
         assert_eq!(selected(&[Suite::Release], &[]), release);
         let default = selected(&[], &[]);
         assert!(default.starts_with("slow elections "));
