@@ -35,7 +35,7 @@ struct State {
     table: Properties,
     /// The first violation that is no known failure.
     violated: Option<Property>,
-    last_check: Option<Duration>,
+    last_checks: BTreeMap<String, Duration>,
     /// When each source last reported a known failure.
     known_failures: BTreeMap<String, Instant>,
     /// When the lab last killed or stopped a process of each machine.
@@ -66,12 +66,14 @@ impl PropertyLog {
     pub fn receive(&self, source: &str, message: &[u8]) {
         match Message::parse(message) {
             Ok(Message::Assertion(assertion)) => {
-                if assertion.condition.is_some() && assertion.kind != Kind::Reachable {
-                    self.change(|it| {
-                        it.table.checked_after_setup |= it.table.setup_complete;
-                        it.last_check = Some(self.0.origin.elapsed());
-                    });
-                }
+                self.change(|it| {
+                    let has_checked = it.table.asserting.entry(source.to_owned()).or_default();
+                    if assertion.condition.is_some() && assertion.kind != Kind::Reachable {
+                        *has_checked |= it.table.setup_complete;
+                        let now = self.0.origin.elapsed();
+                        it.last_checks.insert(source.to_owned(), now);
+                    }
+                });
                 self.note_known_failure(source, &assertion);
                 self.add(source, assertion);
             }
@@ -133,9 +135,9 @@ impl PropertyLog {
         self.change(|state| state.table.note_unread_catalog(machine, reason));
     }
 
-    /// Returns the time of the run at which a program last reported the result of a condition.
-    pub fn last_check(&self) -> Option<Duration> {
-        self.0.state.lock().last_check
+    /// Returns the time of the run at which `source` last reported the result of a condition.
+    pub fn last_check(&self, source: &str) -> Option<Duration> {
+        self.0.state.lock().last_checks.get(source).copied()
     }
 
     /// Returns the properties so far.
@@ -359,8 +361,8 @@ mod tests {
             log.receive("n1", message.to_string().as_bytes());
             log.complete_setup();
             restored.restore(&log.snapshot());
-            assert!(log.last_check().is_some() && restored.last_check().is_none());
-            restored.snapshot().checked_after_setup
+            assert!(log.last_check("n1").is_some() && restored.last_check("n1").is_none());
+            restored.snapshot().asserting["n1"]
         });
         assert_eq!(checks, [false, false, true]);
     }

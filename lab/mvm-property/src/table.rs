@@ -28,9 +28,9 @@ pub struct Properties {
     rules: Rules,
     /// Whether a program has reported that the system is ready.
     pub setup_complete: bool,
-    /// Whether a program has reported the result of a condition since then.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub checked_after_setup: bool,
+    /// The sources of assertions, and whether each has reported a condition's result since then.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub asserting: BTreeMap<String, bool>,
     /// The number of messages that could not be read.
     pub unreadable: u64,
     /// Whether properties were left out because the table was full.
@@ -146,7 +146,9 @@ impl Properties {
             violated.extend(self.add(property).cloned());
         }
         self.setup_complete |= saved.setup_complete;
-        self.checked_after_setup |= saved.checked_after_setup;
+        for (source, has_checked) in &saved.asserting {
+            *self.asserting.entry(source.clone()).or_default() |= has_checked;
+        }
         self.truncated |= saved.truncated;
         self.unread_catalogs.extend(saved.unread_catalogs.clone());
         self.unreadable = self.unreadable.max(saved.unreadable);

@@ -129,6 +129,22 @@ fn a_harness_without_templates_needs_a_result() {
 }
 
 #[test]
+fn a_checker_must_still_work_after_the_recovery() {
+    let get = "wget -q -O /dev/null http://127.0.0.1:81/hosts";
+    for (work, code, words) in [(":", 3, "on one may have hung"), (get, 0, "passed")] {
+        let script = format!(
+            r#"echo '{{"antithesis_assert": {{"message": "v", "assert_type": "always",' \
+                '"hit": true, "condition": true}}}}' >>sdk.jsonl
+            httpd -p 81 -h /etc; while sleep 1; do {work}; done"#
+        );
+        let project = container("sdk.jsonl", &script, "faults: {recovery: 4s}");
+        let check = format!("sed -i 's|test ! -e /tmp/sick|{get}|' compose.yaml");
+        project.run(&check, 0);
+        project.run("mvm-ci test . --time 1s", code).has(words);
+    }
+}
+
+#[test]
 fn a_crash_counts_from_the_set_up_to_the_last_moment() {
     let crash = "ln -s /bin/sh /tmp/ash; /tmp/ash -c \"kill -SEGV \\$\\$\"; true";
     let early = container("sdk.jsonl", &format!("sleep 1; {crash}"), "");
@@ -152,7 +168,7 @@ fn a_misplaced_template_is_refused() {
 #[test]
 fn a_message_in_another_file_counts() {
     let script = r#"echo '{"antithesis_assert": {"message": "v", "assert_type": "always",' \
-        '"hit": true, "condition": false}}' >check.jsonl"#;
+        '"hit": true, "condition": false}}' >check.jsonl; while sleep 0.2; do echo; done"#;
     let project = container("sdk.json", script, "faults: {recovery: 4s}");
     project
         .run("mvm-ci test . --time 1s", 1)

@@ -245,7 +245,7 @@ async fn find_servers(run: &Run, spec: &Spec, templates: &Templates) -> Outcome<
     Ok(spec.with_servers(servers)?)
 }
 
-async fn serves(machine: &Machine) -> Outcome<bool> {
+pub(super) async fn serves(machine: &Machine) -> Outcome<bool> {
     Ok(match machine.container() {
         Some(own) => {
             !own.config.ports.is_empty()

@@ -1,6 +1,7 @@
 //! A workload from its set-up to its conclusion. `drivers` set the system up for clients or for
 //! test commands, and `pipeline` has all later steps.
 
+mod activity;
 mod check;
 mod cluster;
 mod drivers;
@@ -21,6 +22,7 @@ mod results;
 mod servers;
 mod status;
 mod supervisor;
+mod suspicion;
 mod unavailability;
 mod volatile_data;
 mod watch;

@@ -39,7 +39,7 @@ const LINGERING_MAX: usize = 64;
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 /// Keeps a machine's health checks from running until it is dropped.
-pub(crate) struct HealthSuspension<'m>(&'m Machine);
+struct HealthSuspension<'m>(&'m Machine);
 
 impl Drop for HealthSuspension<'_> {
     fn drop(&mut self) {
@@ -69,9 +69,11 @@ impl Machine {
         }
     }
 
+    /// Stops the health checks until the result is dropped.
+    ///
     /// Lets the check in progress end first. PID 1 inherits the children of a check that is killed,
     /// and PostgreSQL, for example, takes their death for a crash of its own processes.
-    pub(crate) async fn suspend_health_checks(&self) -> HealthSuspension<'_> {
+    pub async fn suspend_health_checks(&self) -> impl Send + Sync + '_ {
         let deadline = Instant::now() + SUSPEND_TIMEOUT;
         let health = self.container().map(|container| &container.health);
         if let Some(health) = health.filter(|_| self.awake_agent().is_ok()) {

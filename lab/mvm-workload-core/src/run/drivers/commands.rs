@@ -11,12 +11,12 @@ use futures_util::{
     future::{BoxFuture, join},
 };
 use mvm_check_core::checkers::Validity;
-use mvm_clock::{Watched, sleep};
+use mvm_clock::Watched;
 use mvm_lab_core::{
     observe::default_properties,
     scenario::{Outcome, Run},
 };
-use mvm_text::{counted, duration::show};
+use mvm_text::{counted, duration::show, listed};
 use mvm_topology::TestCommand;
 use mvm_verdict::{Code, Evidence};
 use serde_json::{Value as Json, json};
@@ -26,7 +26,7 @@ use crate::{
     hunt::{Episode, TARGETS_STEP},
     nemesis::{CommandTraffic, FaultInjector, Nemesis, Origin, Traffic},
     run::{
-        cluster::boots_slowly,
+        activity::Activity,
         fault_phase::FaultPhase,
         harness::Harness,
         inputs,
@@ -64,13 +64,14 @@ pub(in crate::run) async fn run(
     let starting = Harness::start(run, requested, named);
     let harness = &watch::unless_violated(run, requested, starting).await?;
     let (spec, first_start) = (&harness.spec, harness.first_start);
-    let machines = FaultInjector::new(run, spec, boots_slowly(spec, first_start)).await;
+    let machines = FaultInjector::new(run, spec).await;
     let driver = CommandDriver {
         run,
         requested,
         harness,
         shared: &shared,
         runner: OnceLock::new(),
+        activity: OnceLock::new(),
         is_driving: Watched::default(),
         began: run.recorder.elapsed(),
     };
@@ -100,6 +101,8 @@ struct CommandDriver<'a> {
     shared: &'a CommandTraffic,
     /// Its template depends on the episode, which is known only during the start.
     runner: OnceLock<CommandRunner<'a>>,
+    /// Only if there are no commands.
+    activity: OnceLock<Activity>,
     is_driving: Watched<bool>,
     /// The time of the run at which the set-up had ended.
     began: Duration,
@@ -192,15 +195,18 @@ impl Driver for CommandDriver<'_> {
                 let allowed = FINISH_TIMEOUT_MIN.max(recovery.allowed);
                 return self.runner().finish(allowed, eventually.min(most)).await;
             }
+            let mut time = Duration::ZERO;
             if !faults.kinds.kinds.is_empty() {
                 // Their checks may need a healthy system, and nothing shows when they are done.
-                let time = faults.recovery / 4;
+                time = faults.recovery / 4;
                 self.run.note(format!(
                     "the entrypoints get {}, a quarter of recovery in [faults]",
                     show(time)
                 ));
-                sleep(time).await;
             }
+            let most = faults.recovery * u32::from(self.has_result());
+            let activity = Activity::watch(self.run, time, most).await;
+            self.activity.get_or_init(|| activity);
             Ok(())
         };
         Box::pin(
@@ -280,23 +286,19 @@ impl<'a> CommandDriver<'a> {
         let runner = self.runner();
         let ends = nemesis.spans.iter().map(|it| Duration::from_nanos(it.to));
         let first_end = ends.min();
-        // SDKs report only the first result, which may have come just before the checkpoint.
-        let has_checked = self.run.properties().snapshot().checked_after_setup;
-        if !runner.has_commands() && !has_checked && !self.has_new_result() {
-            let text = "the run proves nothing: there are no test commands, and no program \
-                        reported the result of an assertion after the set-up. If that takes \
-                        longer, raise --time. If checks report only violations, or first passed \
-                        during the set-up, add a \"sometimes\" assertion after them";
+        let (log, machines) = (self.run.properties(), self.run.machines());
+        let last_check = machines.filter_map(|it| log.last_check(it.name())).max();
+        if let Some(text) = self.lack_of_checks() {
             Some(match nemesis.origin {
-                // A longer episode may close this gap.
+                // One subject, so that only an episode with both a result and work closes the gap.
                 Origin::Episode => Evidence::new(Code::MissingOperation, text).about("assertion"),
                 Origin::Seed | Origin::Replay | Origin::Change => {
                     Evidence::new(Code::NothingTested, text)
                 }
             })
-        } else if !runner.has_commands() && self.run.properties().last_check() < first_end {
-            let text = "no assertion reported a result after the first fault, so the checks may \
-                        have hung (SDKs report only a first pass)";
+        } else if !runner.has_commands() && last_check < first_end {
+            let text = "no assertion reported a result after the first fault, so the entrypoints \
+                        may not have reached their checks again (SDKs report only a first pass)";
             Some(Evidence::new(Code::PartialCoverage, text).about(text))
         } else if !runner.lacks_completion() {
             None
@@ -307,6 +309,34 @@ impl<'a> CommandDriver<'a> {
                         new result; if they are only slow, raise --time";
             Some(Evidence::new(Code::MissingOperation, text).about("driver"))
         }
+    }
+
+    fn lack_of_checks(&self) -> Option<String> {
+        let asserting = self.run.properties().snapshot().asserting;
+        let idle = self.activity.get()?.idle_checkers(&asserting);
+        // Work cannot replace a result, since a workload may check only at its end.
+        if !self.has_result() {
+            let text = "the run proves nothing: there are no test commands, and no program \
+                        reported the result of an assertion after the set-up. If that takes \
+                        longer, raise --time or --for. If checks report only violations, or first \
+                        passed during the set-up, add a \"sometimes\" assertion after them";
+            return Some(text.to_owned());
+        }
+        (!idle.is_empty()).then(|| {
+            format!(
+                "the checks on {} may have hung: after the recovery, there was no result, no \
+                 output and hardly any traffic. Give requests a timeout, print a line after each \
+                 check, or exit with 0 after the last. If checks are rare, raise recovery in \
+                 [faults]",
+                listed(&idle)
+            )
+        })
+    }
+
+    /// SDKs report only the first result, which may have come just before the checkpoint.
+    fn has_result(&self) -> bool {
+        let asserting = self.run.properties().snapshot().asserting;
+        asserting.values().any(|has_checked| *has_checked) || self.has_new_result()
     }
 
     /// Returns whether a property other than a default one had a first result after the set-up.
