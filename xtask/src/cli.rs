@@ -186,7 +186,7 @@ pub(crate) struct BenchOptions {
     /// and the mvm-yardstick beside it if there is one
     #[arg(long, value_name = "PATH")]
     pub(crate) program: Option<PathBuf>,
-    /// `deterministic` and `workload` only: also measure this mvm-ci, and compare with it
+    /// `deterministic`, `hunt --real` and `workload` only: also measure this mvm-ci, and compare with it
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
     #[command(flatten)]
@@ -246,6 +246,35 @@ pub(crate) struct HuntOptions {
     /// Run two busy threads per processor meanwhile
     #[arg(long)]
     pub(crate) saturate: bool,
+    /// Hunt known bugs of released programs instead, such as `nats-7676`; downloads them
+    #[arg(long, conflicts_with_all = ["duration", "correct_for", "saturate"])]
+    pub(crate) real: bool,
+    /// With --real: the methods, separated by commas
+    #[arg(long = "method", value_delimiter = ',', requires = "real")]
+    #[arg(default_value = "aimed,timed,baseline,control")]
+    pub(crate) methods: Vec<Method>,
+    /// With --real: hunts for each bug and method
+    #[arg(long, default_value = "3", value_name = "N", requires = "real")]
+    pub(crate) hunts: usize,
+    /// With --real: the seed of the first of them
+    #[arg(long, default_value = "1", value_name = "N", requires = "real")]
+    pub(crate) seed: u16,
+    /// With --real: the limit of each hunt
+    #[arg(long, default_value = "600", value_name = "N", requires = "real")]
+    pub(crate) cpu_seconds: u32,
+}
+
+/// A way to hunt a real bug.
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+pub(crate) enum Method {
+    /// Default settings, which aim some faults at file calls
+    Aimed,
+    /// Without aimed faults
+    Timed,
+    /// With the mvm-ci of --baseline, if there is one
+    Baseline,
+    /// One hunt of a fixed release, which must pass
+    Control,
 }
 
 /// Options of `bench workload`.

@@ -122,7 +122,7 @@ async fn measure(
 }
 
 /// Counts the faults that began after this many seconds of the hunt.
-fn faults(progress: &Progress, seconds: f64) -> anyhow::Result<f64> {
+pub(super) fn faults(progress: &Progress, seconds: f64) -> anyhow::Result<f64> {
     let mut episodes: BTreeMap<_, Vec<Event>> = BTreeMap::new();
     for (_, event) in progress
         .events

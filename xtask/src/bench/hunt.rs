@@ -8,7 +8,8 @@ use std::{hint, thread};
 use anyhow::ensure;
 use serde_json::Value;
 
-use super::run::{self, Run};
+use super::real_bugs;
+use super::run::{self, Run, shorten};
 use super::yardstick::{CORRECT, Yardstick};
 use crate::cli::BenchOptions;
 use crate::runner::Runner;
@@ -16,7 +17,6 @@ use crate::talk;
 
 /// A run with all bugs may miss this many, because its seeds are random.
 const MISSED_MAX: usize = 1;
-const MESSAGE_CHARACTERS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Verdict {
@@ -37,6 +37,10 @@ pub(super) async fn hunt(runner: &mut Runner, options: &BenchOptions) -> anyhow:
         options.json.is_none(),
         "`bench hunt` does not support --json"
     );
+    if options.hunt.real {
+        let known = real_bugs::names();
+        return real_bugs::hunt(runner, options, &choose(&known, &options.hunt.bugs)?).await;
+    }
     let yardstick = Yardstick::find(runner, options.program.as_deref()).await?;
     let known = yardstick.versions()?;
     let bugs = choose(&known, &options.hunt.bugs)?;
@@ -165,15 +169,6 @@ impl Row {
         };
         format!("| `{bug}` | {time} | {message} |\n")
     }
-}
-
-/// Fits the start of a message into a table cell.
-fn shorten(message: &str) -> String {
-    let mut line = message.split_whitespace().collect::<Vec<_>>().join(" ");
-    if let Some((end, _)) = line.char_indices().nth(MESSAGE_CHARACTERS_MAX) {
-        line.replace_range(end.., "...");
-    }
-    line.replace('|', "\\|")
 }
 
 fn render(rows: &[Row], known: usize) -> String {

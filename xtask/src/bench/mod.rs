@@ -11,6 +11,7 @@ mod episodes;
 mod faults;
 mod hunt;
 mod memory;
+mod real_bugs;
 mod run;
 mod watch;
 mod workload;

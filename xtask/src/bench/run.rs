@@ -11,6 +11,7 @@ use anyhow::Context;
 use crate::runner::{Runner, describe};
 use crate::{cargo, setup, talk};
 
+const MESSAGE_CHARACTERS_MAX: usize = 100;
 const OUTPUT: &str = "output.log";
 
 pub(super) struct Run {
@@ -43,6 +44,15 @@ pub(super) fn empty_folder(bench: &str, name: &str) -> anyhow::Result<PathBuf> {
 
 pub(super) fn read(file: &Path) -> anyhow::Result<String> {
     fs::read_to_string(file).with_context(|| format!("could not read {}", file.display()))
+}
+
+/// Fits the start of a message into a table cell.
+pub(super) fn shorten(message: &str) -> String {
+    let mut line = message.split_whitespace().collect::<Vec<_>>().join(" ");
+    if let Some((end, _)) = line.char_indices().nth(MESSAGE_CHARACTERS_MAX) {
+        line.replace_range(end.., "...");
+    }
+    line.replace('|', "\\|")
 }
 
 /// Prints the command, and directs its output and its runs into `folder`.
