@@ -247,7 +247,7 @@ impl HistoryChecker {
         snapshot
     }
 
-    fn snapshot(&mut self, has_ended: bool) -> HistorySnapshot {
+    pub(crate) fn snapshot(&mut self, has_ended: bool) -> HistorySnapshot {
         self.shared.push(Arc::new(std::mem::take(&mut self.new)));
         let mut settings = self.settings.clone();
         settings.has_ended = has_ended;
@@ -349,6 +349,12 @@ impl HistorySnapshot {
     /// `finals_from`.
     pub(crate) fn check(self, allowed: Duration, finals_from: u64) -> CheckResult {
         self.check_and_advise(allowed, finals_from, None)
+    }
+
+    /// See [`lost_writes::suspects::find`].
+    pub(crate) fn suspects(self, before: u64) -> Vec<(u64, Value)> {
+        let history = history(self.settings.model, self.events, u64::MAX).unwrap_or_default();
+        lost_writes::suspects::find(&self.settings, history.operations(), before)
     }
 
     /// Returns what the final reads lack, if further ones could change the verdict.

@@ -4,9 +4,13 @@
 //! A key is retired after a fixed number of operations, or sooner if several have an unknown
 //! outcome: those may take effect at any later time, which makes the key expensive to check.
 
+mod mix;
 mod streams;
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{HashMap, VecDeque},
+    time::Duration,
+};
 
 use fastrand::Rng;
 use mvm_check_core::{
@@ -14,7 +18,11 @@ use mvm_check_core::{
     operations::{Function, Kind, Value},
 };
 
-use self::streams::StreamState;
+pub use self::mix::Mix;
+use self::{
+    mix::{usual_keys, weights},
+    streams::StreamState,
+};
 use crate::stream::poll_argument;
 
 /// The initial balance of each account.
@@ -114,10 +122,15 @@ pub struct Generator {
     /// The first is used most.
     keys: Vec<ActiveKey>,
     retired: Vec<Value>,
+    /// Retired keys that will be used again, each once `values` has reached its number.
+    aging: VecDeque<(i64, ActiveKey)>,
+    pub(crate) mix: Mix,
+    /// Whether the factors of the mix apply to the next operation.
+    pub(crate) is_mixed: bool,
     names: u64,
     values: i64,
     /// The locks that clients hold.
-    held: HashMap<usize, Value>,
+    pub(crate) held: HashMap<usize, Value>,
     /// The last transfer of each client, if its outcome is unknown. The client repeats it, since
     /// unknown transfers between the same accounts can hide fewer losses than various ones.
     unsettled: HashMap<usize, Invocation>,
@@ -135,6 +148,9 @@ impl Generator {
             random: Rng::with_seed(seed),
             keys: Vec::new(),
             retired: Vec::new(),
+            aging: VecDeque::new(),
+            mix: Mix::default(),
+            is_mixed: false,
             names: 0,
             values: 0,
             held: HashMap::new(),
@@ -143,11 +159,39 @@ impl Generator {
             unsupported: Vec::new(),
             streams: StreamState::default(),
         };
-        for _ in 0..generator.keys_at_once() {
-            let key = generator.new_key();
-            generator.keys.push(key);
-        }
+        generator.set_mix(Mix::default());
         generator
+    }
+
+    pub(crate) fn set_mix(&mut self, mix: Mix) {
+        let count = usize::from(match (usual_keys(self.kind), mix.keys) {
+            (usual @ 0, _) | (usual, 0) => usual,
+            (_, keys) => keys,
+        });
+        while self.keys.len() < count {
+            let key = self.new_key();
+            self.keys.push(key);
+        }
+        self.retired
+            .extend(self.keys.drain(count..).map(|key| key.name));
+        self.mix = mix;
+    }
+
+    /// Draws an operation by its weight.
+    fn choose(&mut self) -> Function {
+        let mut weights = weights(self.kind).to_vec();
+        let mut sum = 0;
+        for (function, weight) in &mut weights {
+            let factor = self.mix.factors.get(function_name(self.kind, *function));
+            sum += *weight
+                * factor
+                    .filter(|_| self.is_mixed)
+                    .map_or(1, |it| u32::from(*it));
+            *weight = sum;
+        }
+        let drawn = self.random.u32(0..sum.max(1));
+        let chosen = weights.iter().find(|(_, end)| drawn < *end);
+        chosen.or(weights.first()).map_or(Function::Read, |it| it.0)
     }
 
     /// Draws the next operations from another seed.
@@ -164,27 +208,12 @@ impl Generator {
     }
 
     /// Returns the operations that clients get before the final ones.
-    pub(crate) const fn functions(&self) -> &'static [Function] {
+    pub(crate) fn functions(&self) -> Vec<Function> {
         match self.kind {
-            DataModel::Register => &[Function::Read, Function::Write, Function::Cas],
-            DataModel::Set | DataModel::Counter => &[Function::Read, Function::Add],
-            DataModel::Bank => &[Function::Read, Function::Transfer],
-            DataModel::Queue | DataModel::FifoQueue => &[Function::Enqueue, Function::Dequeue],
-            DataModel::Lock | DataModel::Mutex => &[Function::Acquire, Function::Release],
-            DataModel::Kv => &[Function::Get, Function::Put, Function::Append],
-            DataModel::UniqueIds | DataModel::IncreasingIds => &[Function::Read],
-            DataModel::Stream => &[Function::Read, Function::Append],
-            _ => &[Function::Txn],
-        }
-    }
-
-    const fn keys_at_once(&self) -> usize {
-        match self.kind {
-            DataModel::Register | DataModel::Kv => 5,
-            DataModel::Append | DataModel::RwRegister => 4,
-            DataModel::Lock | DataModel::Mutex => 3,
-            DataModel::Set | DataModel::Counter | DataModel::Stream => 2,
-            _ => 0,
+            DataModel::Lock | DataModel::Mutex => vec![Function::Acquire, Function::Release],
+            DataModel::UniqueIds | DataModel::IncreasingIds => vec![Function::Read],
+            DataModel::Append | DataModel::RwRegister => vec![Function::Txn],
+            kind => weights(kind).iter().map(|it| it.0).collect(),
         }
     }
 
@@ -226,9 +255,12 @@ impl Generator {
         Value::Int(self.values)
     }
 
-    /// Draws the index of a key. Each is half as likely as the one before.
+    /// Draws the index of a key. Each is half as likely as the one before, unless they are many.
     fn place(&mut self) -> usize {
         let last = self.keys.len() - 1;
+        if last >= usize::from(usual_keys(self.kind)) {
+            return self.random.usize(..=last);
+        }
         (0..last).find(|_| self.random.bool()).unwrap_or(last)
     }
 
@@ -243,15 +275,15 @@ impl Generator {
             }
             DataModel::Set | DataModel::Counter => {
                 let key = Some(self.use_key());
-                match (self.random.u32(0..10), self.kind) {
-                    (0, _) => Invocation::new(Function::Read, key, Value::Nil),
+                match (self.choose(), self.kind) {
+                    (Function::Read, _) => Invocation::new(Function::Read, key, Value::Nil),
                     (_, DataModel::Set) => Invocation::new(Function::Add, key, self.new_value()),
                     _ => Invocation::new(Function::Add, key, Value::Int(self.random.i64(1..=5))),
                 }
             }
             DataModel::Bank => self.bank(client),
-            DataModel::Queue | DataModel::FifoQueue => match self.random.u32(0..100) {
-                0..52 if self.queued < QUEUED_MAX => self.enqueue(),
+            DataModel::Queue | DataModel::FifoQueue => match self.choose() {
+                Function::Enqueue if self.queued < QUEUED_MAX => self.enqueue(),
                 _ => Invocation::new(Function::Dequeue, None, Value::Nil),
             },
             DataModel::Lock | DataModel::Mutex => match self.held.remove(&client) {
@@ -358,9 +390,21 @@ impl Generator {
     }
 
     fn retire(&mut self, place: usize) {
-        let next = self.new_key();
+        let next = match self.aging.pop_front_if(|(due, _)| *due <= self.values) {
+            Some((_, key)) => {
+                self.retired.retain(|name| *name != key.name);
+                key
+            }
+            None => self.new_key(),
+        };
         let old = std::mem::replace(&mut self.keys[place], next);
-        self.retired.push(old.name);
+        self.retired.push(old.name.clone());
+        // Few keys return, because a later write hides a loss that no read has seen.
+        let is_cheap = old.unknown == 0 && old.calls < self.calls_max();
+        if self.mix.age > 0 && is_cheap && self.random.u32(0..4) == 0 {
+            self.aging
+                .push_back((self.values + i64::from(self.mix.age), old));
+        }
     }
 
     fn register(&mut self) -> Invocation {
@@ -371,9 +415,9 @@ impl Generator {
         if self.keys[place].calls >= self.calls_max() {
             self.retire(place);
         }
-        match self.random.u32(0..100) {
-            0..50 => Invocation::new(Function::Read, key, Value::Nil),
-            50..80 => Invocation::new(Function::Write, key, self.new_value()),
+        match self.choose() {
+            Function::Read => Invocation::new(Function::Read, key, Value::Nil),
+            Function::Write => Invocation::new(Function::Write, key, self.new_value()),
             _ if last == Value::Nil => Invocation::new(Function::Write, key, self.new_value()),
             _ => {
                 let pair = Value::list([last, self.new_value()]);
@@ -384,12 +428,10 @@ impl Generator {
 
     fn string(&mut self) -> Invocation {
         let key = Some(self.use_key());
-        // A put hides the loss of all earlier appends, so it is rare.
-        let function = match self.random.u32(0..100) {
-            0..50 => return Invocation::new(Function::Get, key, Value::Nil),
-            50..60 => Function::Put,
-            _ => Function::Append,
-        };
+        let function = self.choose();
+        if function == Function::Get {
+            return Invocation::new(function, key, Value::Nil);
+        }
         let part = format!("{}{PART_END}", self.new_value());
         Invocation::new(function, key, Value::text(part))
     }
@@ -418,15 +460,15 @@ impl Generator {
         } else {
             "w"
         };
-        if self.random.bool() {
-            Value::list([Value::text(write), key, self.new_value()])
-        } else {
+        if self.choose() == Function::Read {
             Value::list([Value::text("r"), key, Value::Nil])
+        } else {
+            Value::list([Value::text(write), key, self.new_value()])
         }
     }
 
     fn bank(&mut self, client: usize) -> Invocation {
-        if self.random.u32(0..3) == 0 {
+        if self.choose() == Function::Read {
             return Invocation::new(Function::Read, None, Value::Nil);
         }
         // Not always, since this very transfer may be the cause.
@@ -505,6 +547,7 @@ impl Generator {
             _ => invocation.key.iter().cloned().collect(),
         };
         names.dedup();
+        self.aging.retain(|(_, key)| !names.contains(&key.name));
         for name in names {
             let Some(place) = self.keys.iter().position(|key| key.name == name) else {
                 continue;

@@ -7,20 +7,21 @@ mod episode;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use mvm_clock::derive_seed;
 use mvm_lab_core::fault::NemesisKind;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use self::episode::MissingFaults;
+use self::episode::{MissingFaults, PARTS_MAX};
 pub use self::{
     budget::{Budget, EPISODE},
     episode::Episode,
 };
 use crate::{
     coverage::{Coverage, OmittedFault},
-    faults::{Failovers, Shape, Sites},
+    faults::{Costs, Failovers, PlannedFault, Shape, Sites, Weights},
     load::Dequeues,
 };
 
@@ -30,6 +31,9 @@ pub const FAULT_STEP: &str = "inject faults";
 pub const TARGETS_STEP: &str = "choose the targets";
 /// In one of so many episodes, beginning with the first, the clients of a queue only enqueue.
 const ADDING_INTERVAL: u32 = 3;
+/// The patience of episodes, by the number that have suspected a loss. A hunt that continues after
+/// one has a system with stale reads.
+const PATIENCE: [u32; 2] = [5, 20];
 
 /// The state that the episodes of a hunt share.
 #[derive(Debug)]
@@ -44,9 +48,13 @@ struct HuntState {
     budget: Budget,
     /// The number of episodes that were planned.
     episodes: u32,
+    suspicions: usize,
     coverage: Coverage,
     first_leaders: BTreeMap<String, u32>,
     failovers: Failovers,
+    costs: Costs,
+    /// The weights and the length of each part of the present schedule.
+    parts: Vec<(Weights, Option<Duration>)>,
     /// The parts of `coverage`, each with its run directory.
     counted: Vec<(PathBuf, Coverage)>,
     /// The plan of each run that asked for one.
@@ -120,11 +128,23 @@ impl Hunt {
         let part = state.episodes;
         let random = derive_seed(state.seed, &format!("length {part}"));
         let time = state.budget.length(part, random);
+        let must_drain = only_adds && state.coverage.losses.open_kinds().is_some();
+        let usual = state.budget.worth_start().filter(|_| !must_drain);
+        let (is_long, time) = (time > usual, time.max(usual));
+        if state.parts.len() == PARTS_MAX {
+            state.parts.clear();
+        }
+        let (weights, earlier) = (state.costs.weights(), state.parts.clone());
+        state.parts.push((weights.clone(), time));
         state.episodes += 1;
         Episode {
             hunt_seed: state.seed,
             part,
             time,
+            is_long,
+            weights,
+            earlier,
+            allowance: state.budget.allowance().filter(|_| !state.is_closing),
             // The drain after a long episode would take too long.
             dequeues: if only_adds && time.is_none() {
                 Dequeues::Final
@@ -133,7 +153,12 @@ impl Hunt {
             },
             missing: is_closing.then(|| state.missing()),
             failovers: state.failovers,
+            patience: PATIENCE
+                .get(state.suspicions)
+                .copied()
+                .filter(|_| !is_closing),
             first_leaders: state.first_leaders.clone(),
+            points: state.coverage.points.clone(),
         }
     }
 
@@ -163,6 +188,10 @@ impl Hunt {
         state.sites = Some(shape.sites.clone());
     }
 
+    pub(crate) fn note_suspicion(&self) {
+        self.0.lock().suspicions += 1;
+    }
+
     pub(crate) fn begins_with(&self, leader: &str) {
         *self
             .0
@@ -177,6 +206,17 @@ impl Hunt {
         let mut state = self.0.lock();
         state.coverage.add(coverage);
         state.counted.push((run.to_owned(), coverage.clone()));
+    }
+
+    /// See [`Costs::add`].
+    pub(crate) fn add_costs(&self, faults: &[PlannedFault], marks: &[(usize, Duration)]) {
+        let mut state = self.0.lock();
+        state.costs.add(faults, marks);
+        if let [(_, first), .., (_, last)] = marks
+            && mvm_clock::is_simulated()
+        {
+            state.budget.emulated += *last - *first;
+        }
     }
 
     /// Adds the coverage and the failover times of an episode.

@@ -3,6 +3,7 @@
 
 mod bank;
 pub(crate) mod durability;
+pub(crate) mod suspects;
 
 use std::collections::{HashMap, HashSet};
 

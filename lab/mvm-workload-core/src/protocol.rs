@@ -50,6 +50,9 @@ pub(crate) struct Call {
     pub(crate) key: Json,
     #[serde(default)]
     pub(crate) value: Json,
+    /// For built-in clients: the age of the data to delete or overwrite, in changes; 0 for any.
+    #[serde(default)]
+    pub(crate) age: u32,
 }
 
 /// The outcome of an operation.

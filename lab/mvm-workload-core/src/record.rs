@@ -23,6 +23,7 @@ use crate::{
     checker::run_settings,
     coverage::Coverage,
     faults::{Action, FaultLayer, PlannedFault, Target},
+    generator::Mix,
     load::Dequeues,
     spec::{Request, Source, Spec},
     totals::RunTotals,
@@ -70,6 +71,9 @@ pub struct Record {
     /// The dequeues of a queue workload before its final reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dequeues: Option<Dequeues>,
+    /// The variation of the clients' work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mix: Option<Mix>,
     /// The number of clients.
     pub clients: u16,
     /// How a client program is started on the host.
@@ -222,6 +226,7 @@ impl Record {
             broken: None,
             denied: None,
             dequeues: None,
+            mix: None,
             property: None,
             violated: Vec::new(),
             lost: None,
@@ -340,6 +345,7 @@ impl Record {
             turn: self.turn,
             setup_seed: self.setup_seed,
             dequeues: self.dequeues,
+            mix: self.mix.clone(),
             // Another failure must not end the faults before the property is violated.
             keep_going: self.keep_going || self.property.is_some(),
             until_property: self.property.clone(),
@@ -390,7 +396,13 @@ impl Record {
         let change = planned
             .leader_fault()
             .filter(|_| self.leader_change.is_none());
-        change.or(missed.cloned())
+        // A fix may remove a call, but a run that saw no call at all has not tried the fault.
+        let is_blind = !self.coverage.iter().any(|it| it.points.has_points());
+        let unaimed = planned
+            .faults
+            .iter()
+            .find(|it| is_blind && it.aimed_hit().is_some());
+        change.or(missed.or(unaimed).cloned())
     }
 
     /// Parses the content of [`RECORD_FILE`].
@@ -522,6 +534,19 @@ mod tests {
         assert_eq!(
             Record::parse(later.as_bytes()).unwrap_err(),
             "it has version 9, and this program reads 1 to 2"
+        );
+    }
+
+    #[test]
+    fn an_aimed_fault_names_its_call_and_a_replay_without_a_trace_lacks_it() {
+        let timed = Record::parse(VERSION_1.as_bytes()).unwrap();
+        let aim = r#""power", "aim": {"during": {"operation": "update"}, "hit": "/1.sum",
+            "target": {"point": {"call": "rename", "file": "/*.sum"}, "is_glob": false,
+            "occurrence": 1, "hold_ms": 0}}"#;
+        let aimed = Record::parse(VERSION_1.replace("\"power\"", aim).as_bytes()).unwrap();
+        assert_eq!(
+            timed.missed_fault(&aimed).unwrap().to_string(),
+            "n2 (leader): power for 0.0 s (lost power before rename /1.sum, during update)"
         );
     }
 

@@ -23,7 +23,8 @@ pub(crate) use self::client::ClientSpec;
 use crate::{
     clients,
     coverage::OmittedFault,
-    faults::{PlannedFault, Round, Shape, Sites, has_root_disk, repeat},
+    faults::{PlannedFault, Round, Shape, Sites, Weights, has_root_disk, repeat},
+    generator::Mix,
     hunt::Hunt,
     load::Dequeues,
 };
@@ -57,6 +58,8 @@ pub struct Request {
     pub setup_seed: Option<u64>,
     /// When the run that is repeated dequeued.
     pub dequeues: Option<Dequeues>,
+    /// The mix of the run that is repeated.
+    pub mix: Option<Mix>,
     /// How the run that is repeated started its client program.
     pub client_setup: Option<ClientSetup>,
     /// Whether Rust code has used the machines before. No checkpoint is taken or restored then.
@@ -362,13 +365,13 @@ impl Spec {
     }
 
     /// Returns the planner's input for these fault kinds.
-    pub(crate) fn shape(&self, sites: &Sites, kinds: &[NemesisKind], boots_slowly: bool) -> Shape {
+    pub(crate) fn shape(&self, sites: &Sites, kinds: &[NemesisKind], starts_slowly: bool) -> Shape {
         Shape {
             sites: sites.clone(),
             kinds: kinds.to_vec(),
             declared: self.faults.declared.clone(),
             every: self.faults.every.min(self.section.time),
-            boots_slowly,
+            weights: Weights::estimate(starts_slowly),
             has_mild_cpu: self.section.client().is_none()
                 && !self.faults.kinds.named.contains(&NemesisKind::Cpu),
         }

@@ -16,6 +16,7 @@ use mvm_text::{duration::show, quoted};
 use mvm_topology::{Selection, WorkloadSection};
 use mvm_workload_core::{
     faults::PlannedFault,
+    generator::Mix,
     load::Dequeues,
     spec::{Request, Source},
 };
@@ -70,6 +71,8 @@ pub(super) struct RunRecipe {
     setup_seed: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dequeues: Option<Dequeues>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mix: Option<Mix>,
     cold: bool,
     pub(super) kernel: Option<PathBuf>,
 }
@@ -95,6 +98,7 @@ impl RunRecipe {
             turn: request.turn,
             setup_seed: request.setup_seed,
             dequeues: request.dequeues,
+            mix: request.mix.clone(),
             cold: false,
             kernel: None,
         }
@@ -129,6 +133,7 @@ impl RunRecipe {
             turn: self.turn,
             setup_seed: self.setup_seed,
             dequeues: self.dequeues,
+            mix: self.mix.clone(),
             keep_going: self.keep_going,
             until_property: self.until_property.clone(),
             source: self

@@ -19,7 +19,7 @@ const SUFFIX: &str = ".regression.json";
 /// The keys of the file. The other keys of a record may describe the host.
 const KEYS: &str = "version test selection cold servers seed turn kind dequeues clients time_ms \
                     broken denied property exits consistency failed runs checksum leader_change \
-                    first_leader setup_seed faults";
+                    first_leader setup_seed mix faults";
 /// The keys that the measured rate does not depend on.
 const UNMEASURED: [&str; 6] = ["version", "test", "seed", "failed", "runs", "checksum"];
 

@@ -34,7 +34,12 @@ pub(super) fn brief() -> Deadline {
 /// An operation on the key `k1`.
 pub(super) fn call(f: &str, value: Value) -> Call {
     let (f, key) = (f.to_owned(), json!("k1"));
-    Call { f, key, value }
+    Call {
+        f,
+        key,
+        value,
+        age: 0,
+    }
 }
 
 pub(super) async fn run(client: &mut impl Client, f: &str, value: Value) -> Answer {

@@ -35,7 +35,10 @@ impl Generator {
     }
 
     pub(super) fn send_or_poll(&mut self, client: usize) -> Invocation {
-        if self.random.u32(0..4) == 0 {
+        if let Some((key, argument)) = self.streams.subscriptions.reread(client) {
+            return Invocation::new(POLL, Some(key), argument);
+        }
+        if self.choose() == POLL {
             return self.poll(client);
         }
         Invocation::new(SEND, Some(self.use_key()), self.new_value())
@@ -44,7 +47,7 @@ impl Generator {
     /// A client sometimes stays with one stream, so that its other subscription falls behind.
     pub(super) fn poll(&mut self, client: usize) -> Invocation {
         let (place, left) = match self.streams.focus.get(&client).copied() {
-            Some((place, left @ 1..)) => (place, left - 1),
+            Some((place, left @ 1..)) if place < self.keys.len() => (place, left - 1),
             _ if self.random.u32(0..100) == 0 => (self.place(), self.random.u32(10..100)),
             _ => (self.place(), 0),
         };
@@ -65,6 +68,7 @@ impl Generator {
         result: &Value,
     ) {
         let subscriptions = &mut self.streams.subscriptions;
+        subscriptions.record_end(client, end, self.keys.iter().map(|key| key.name.clone()));
         let key = invocation.key.as_ref().unwrap_or(&Value::Nil);
         if invocation.function == POLL {
             subscriptions.record_poll(client, key, (end == Kind::Ok).then_some(result));

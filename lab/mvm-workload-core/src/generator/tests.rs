@@ -29,6 +29,23 @@ fn a_seed_makes_the_same_operations_again() {
 }
 
 #[test]
+fn a_sealed_key_is_overwritten_only_at_its_age() {
+    let (mut generator, mut last) = (Generator::new(DataModel::Register, 1), HashMap::new());
+    generator.set_mix(Mix {
+        age: 32,
+        keys: 1,
+        ..Mix::default()
+    });
+    let ages = (0..1000).filter_map(|_| {
+        generator.seal();
+        let key = generator.next(0).key;
+        Some(generator.values - last.insert(key, generator.values)?)
+    });
+    assert_eq!(ages.min(), Some(32));
+    assert_eq!(generator.final_operations().len(), last.len() + 4);
+}
+
+#[test]
 fn values_are_unique_keys_skewed_and_all_read_in_the_end() {
     let mut generator = Generator::new(DataModel::Register, 1);
     let (mut written, mut keys) = (HashSet::new(), Vec::new());

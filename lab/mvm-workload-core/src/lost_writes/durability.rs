@@ -132,7 +132,11 @@ impl Durability {
 }
 
 /// Returns the acknowledged writes that a final read misses. `all` has its key's operations.
-fn missed<'h>(settings: &Settings, last: &Access<'_>, all: &[&'h Operation]) -> Vec<Access<'h>> {
+pub(super) fn missed<'h>(
+    settings: &Settings,
+    last: &Access<'_>,
+    all: &[&'h Operation],
+) -> Vec<Access<'h>> {
     let acknowledged = all.iter().filter(|one| one.outcome == Outcome::Ok);
     let mut missed = Vec::from_iter(acknowledged.flat_map(|one| writes(one)));
     missed.retain(|write| write.key == last.key);

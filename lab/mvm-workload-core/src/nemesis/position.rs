@@ -7,7 +7,7 @@ use mvm_clock::Instant;
 /// A position in a schedule. The totals grow if faults are postponed or added.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SchedulePosition {
-    pub(super) injected: usize,
+    pub(crate) injected: usize,
     pub(super) queued: usize,
     /// The schedule's clock, and its value at the end.
     pub(super) now_ms: u64,

@@ -9,6 +9,7 @@ use super::QuietPeriods;
 use crate::{
     commands::CommandGate,
     coverage::Coverage,
+    faults::PlannedFault,
     load::Load,
     pool::{ClientPool, PoolState},
 };
@@ -71,6 +72,21 @@ impl<'a> Traffic<'a> {
         }
     }
 
+    /// Ends the faults before their time. The run continues with its usual last steps.
+    pub(crate) fn end_early(self, why: &'static str) {
+        match self {
+            Traffic::Clients(pool) => pool.change(|state| state.early_end = Some(why)),
+            Traffic::Commands(own) => own.early_end.set(Some(why)),
+        }
+    }
+
+    pub(crate) fn early_end(self) -> Option<&'static str> {
+        match self {
+            Traffic::Clients(pool) => pool.state().early_end,
+            Traffic::Commands(own) => own.early_end.get(),
+        }
+    }
+
     /// Returns whether the run cannot pass any more, so that long waits are of no use.
     pub(crate) fn is_decided(self) -> bool {
         match self {
@@ -105,6 +121,13 @@ impl<'a> Traffic<'a> {
                 _ = own.has_violation.wait_for(|has| *has && !keep_going) => {}
             },
         }
+    }
+
+    /// Returns whether a fault may happen only between test commands.
+    pub(super) fn is_gated(self, fault: &PlannedFault) -> bool {
+        let is_gated =
+            |name| matches!(self, Traffic::Commands(own) if own.gated.lock().contains(name));
+        fault.action.ends_server() && fault.machines.iter().any(is_gated)
     }
 
     /// Returns whether the faults must end for a while.
@@ -167,6 +190,7 @@ impl<'a> Traffic<'a> {
 fn must_stop(state: &PoolState, keep_going: bool) -> bool {
     state.died.is_some()
         || state.is_full()
+        || state.early_end.is_some()
         || state.has_final_violation
         || state.has_violation() && !keep_going
 }

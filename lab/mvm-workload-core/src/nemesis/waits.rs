@@ -101,6 +101,8 @@ impl Nemesis<'_> {
     /// Waits until other machines have taken over from those of the recorded fault at `place`.
     pub(super) async fn await_failover(&mut self, pool: &ClientPool<'_>, place: usize) {
         self.publish_position(ScheduleClock::WaitsFor("a failover"));
+        // The turns of an idle episode would look like a standstill.
+        pool.state().is_mixed = false;
         let (began, fault) = (Instant::now(), self.record.faults[place].clone());
         let allowed = Duration::from_millis(fault.failover_limit_ms.unwrap_or(0));
         let operations = pool.state().coverage.succeeded().max(1);

@@ -53,7 +53,7 @@ impl ClientFailure {
 
 /// Starts the clients of one run.
 pub(crate) struct ClientLauncher<'s> {
-    pub(super) spec: &'s ClientSpec,
+    pub(crate) spec: &'s ClientSpec,
     pub(super) addresses: Addresses,
     pub(super) folder: PathBuf,
     /// Why each server that is being prepared has failed last.

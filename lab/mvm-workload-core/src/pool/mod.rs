@@ -15,6 +15,7 @@ mod setup;
 mod state;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod turns;
 
 use std::{convert::Infallible, fs::File, io, time::Duration};
@@ -35,6 +36,7 @@ use self::{
     turns::Turns,
 };
 use crate::{
+    generator::Mix,
     hunt::Episode,
     load::{Dequeues, Load},
     lost_writes::durability::Durability,
@@ -162,7 +164,7 @@ impl<'s> ClientPool<'s> {
         self.state.lock()
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut PoolState) -> T) -> T {
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut PoolState) -> T) -> T {
         let result = change(&mut self.state());
         self.changed.notify_waiters();
         result
@@ -214,6 +216,19 @@ impl<'s> ClientPool<'s> {
         Some(dequeues)
     }
 
+    /// Chooses the mix, and returns it for the record. A run without one is never throttled.
+    pub(crate) fn plan_mix(&self, episode: Option<&Episode>) -> Option<Mix> {
+        let (spec, mut state) = (self.launcher.spec, self.state());
+        let mix = match (episode, &spec.request.source) {
+            (Some(episode), _) => episode.mix(spec.client.kind),
+            (None, Source::Replay { .. }) => spec.request.mix.clone()?,
+            (None, _) => spec.section.clients.is_none().then(Mix::default)?,
+        };
+        state.throttle.is_enabled = mix.load != Load::Saturated;
+        state.generator.set_mix(mix.clone());
+        Some(mix)
+    }
+
     /// Lets the clients begin their operations.
     pub(crate) fn begin(&self) {
         self.change(|state| state.phase = ClientPhase::Work);
@@ -239,6 +254,7 @@ impl<'s> ClientPool<'s> {
 
     /// Paces the clients by the position of the schedule; `None` once its injection has returned.
     pub(crate) fn follow(&self, progress: Option<ScheduleProgress>) {
+        self.state().is_mixed = progress.is_some();
         self.state().pacer.follow(progress, Instant::now());
         if progress.is_none() {
             self.rest_ended.notify_waiters();
@@ -460,7 +476,7 @@ impl<'s> ClientPool<'s> {
             }
             // A large result stands for many operations in the history.
             let elements = answer.value.as_array().map_or(0, Vec::len);
-            let paces = usize::from(state.load != Load::Saturated) + elements / 25;
+            let paces = usize::from(state.load() != Load::Saturated) + elements / 25;
             let pace = PACE * u32::try_from(paces).unwrap_or(1).min(20);
             return Next::Continue(state.generator.hold(client).unwrap_or(pace));
         }
@@ -498,7 +514,14 @@ impl<'s> ClientPool<'s> {
             OPERATION_TIMEOUT
         };
         let (began, addresses) = (Instant::now(), &self.launcher.addresses);
-        match program.ask(&open.invocation.request(kind), allowed).await {
+        let (mut line, age) = (
+            open.invocation.request(kind),
+            self.state().generator.mix.age,
+        );
+        if age > 0 && matches!(self.launcher.spec.client.client, ClientPlan::BuiltIn(_)) {
+            line.insert_str(1, &format!(r#""age":{age},"#));
+        }
+        match program.ask(&line, allowed).await {
             Ok(mut answer) => {
                 let named = answer.node.and_then(|node| addresses.machine_at(&node));
                 answer.node = named.map(str::to_owned);

@@ -213,7 +213,7 @@ impl<'s> ClientPool<'s> {
         let (size, mut session) = (section.preload?, Session::new(launcher, 0));
         // Under an idle load, no write may flush or replicate an earlier one.
         let is_due = |state: &PoolState| {
-            matches!(state.phase, ClientPhase::Work) && state.load != Load::Idle
+            matches!(state.phase, ClientPhase::Work) && state.load() != Load::Idle
         };
         loop {
             any_open(&launcher.addresses.servers).await;

@@ -25,6 +25,7 @@ use super::{
     backlog::Backlog,
     launcher::{ClientFailure, is_unsupported},
     pacer::Pacer,
+    throttle::Throttle,
     turns::Turns,
 };
 use crate::{
@@ -120,6 +121,14 @@ pub(crate) struct PoolState {
     pub(super) generator: Generator,
     pub(super) load: Load,
     pub(super) turns: Turns,
+    pub(crate) throttle: Throttle,
+    /// Whether the operations and the load of the mix apply. They do only during a schedule, so
+    /// that each run has all operations, and no mix can be taken for a system that is down.
+    pub(crate) is_mixed: bool,
+    /// Reads that come before drawn operations.
+    pub(crate) probes: Vec<Invocation>,
+    /// The reason why the faults end before their time.
+    pub(crate) early_end: Option<&'static str>,
     pub(crate) pacer: Pacer,
     /// The start of the last change that each machine has acknowledged.
     changes: BTreeMap<String, Instant>,
@@ -220,6 +229,10 @@ impl PoolState {
             generator,
             load: Load::default(),
             turns: Turns::default(),
+            throttle: Throttle::new(clients, machines),
+            is_mixed: false,
+            probes: Vec::new(),
+            early_end: None,
             pacer: Pacer::new(spec.section.time, Instant::now()),
             changes: BTreeMap::new(),
             has_one_server: machines == 1,
@@ -264,6 +277,7 @@ impl PoolState {
             ClientPhase::Final { healed, .. } => (self.next_final(client, healed)?, true),
         };
         self.open[usize::from(is_final)] += 1;
+        self.throttle.running.insert(client);
         self.record(self.event(client, Kind::Invoke, &invocation, invocation.value.clone()));
         let began = Instant::now();
         Some(PendingOperation {
@@ -274,13 +288,37 @@ impl PoolState {
         })
     }
 
+    /// Returns the load that results from those of the burst and of the mix.
+    pub(super) const fn load(&self) -> Load {
+        match (self.load, self.generator.mix.load) {
+            (Load::Normal, mixed) | (_, mixed @ Load::Idle) if self.is_mixed => mixed,
+            (load, _) => load,
+        }
+    }
+
+    fn has_turn(&mut self, client: usize) -> bool {
+        if self.load() == Load::Idle {
+            return self.turns.take(client, Instant::now());
+        }
+        self.turns = Turns::default();
+        // Operations that hang must not delay the reads of an isolated server, the proof of a
+        // recovery, or the release of a lock.
+        self.disturbed.contains(&self.slots[client].machine)
+            || !self.is_mixed && !self.throttle.settled.contains(&client)
+            || self.generator.held.contains_key(&client)
+            || self.throttle.admits(client, Instant::now())
+    }
+
     fn next_work(&mut self, client: usize) -> Option<Invocation> {
-        let slot = &self.slots[client];
-        if slot.is_idle
-            || slot.is_suspended
-            || self.load == Load::Idle && !self.turns.take(client, Instant::now())
-        {
+        if self.slots[client].is_idle || self.slots[client].is_suspended || !self.has_turn(client) {
             return None;
+        }
+        let slot = &self.slots[client];
+        // The mix may leave out the only change that this client supports.
+        self.generator.is_mixed = self.is_mixed && slot.unsupported.is_empty();
+        let can_probe = |read: &mut Invocation| self.is_mixed && slot.supports(read.function);
+        if let Some(read) = self.probes.pop_if(can_probe) {
+            return Some(read);
         }
         let can_dequeue = slot.supports(Function::Dequeue);
         if self.generator.is_queue() && (self.backlog.only_grows() || !can_dequeue) {
@@ -374,6 +412,10 @@ impl PoolState {
         }
         let has_changed = is_change && kind == Kind::Ok;
         self.turns.complete(client, has_changed, Instant::now());
+        let may_block = matches!(invocation.function, Function::Acquire | Function::Dequeue)
+            || self.generator.is_stream() && !is_change;
+        let latency = (!may_block).then(|| began.elapsed());
+        self.throttle.complete(client, latency, answer.is_served());
         if has_changed {
             let server = answer.node.clone().unwrap_or(own);
             let last = self.changes.entry(server).or_insert(*began);

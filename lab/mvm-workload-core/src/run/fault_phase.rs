@@ -12,11 +12,14 @@ use mvm_lab_core::{
 use mvm_text::duration::show;
 use mvm_verdict::{Code, Evidence, Scope};
 
-use super::{cluster::boots_slowly, recovery::Recovery, status::with_status};
+use super::{
+    cluster::starts_slowly, recovery::Recovery, status::with_status, suspicion::until_suspected,
+};
 use crate::{
     branch::{self, ChangeReader, FORMED, FaultChange},
     coverage::OmittedFault,
-    faults::{PlannedFault, Planner, SearchRound, millis, split_off_reboots},
+    faults::{PlannedFault, Planner, SearchRound, cost_clock, millis, split_off_reboots},
+    generator::Mix,
     hunt::Episode,
     nemesis::{CommandTraffic, FaultInjector, Nemesis, Operator, Origin, ScheduleOutcome, Traffic},
     record::Record,
@@ -39,7 +42,7 @@ pub(super) struct FaultPhase<'a> {
     /// Known once the cluster has formed.
     pub(super) episode: Option<Episode>,
     pub(super) left_out: Vec<OmittedFault>,
-    /// The reason why test commands ended the faults before their time.
+    /// The reason why the faults ended before their time.
     pub(super) early_end: Option<&'static str>,
     /// The gaps that the coverage does not show.
     pub(super) gaps: Vec<Evidence>,
@@ -61,7 +64,7 @@ impl<'a> FaultPhase<'a> {
         let shape = spec.shape(
             &machines.sites,
             &choice.kinds,
-            boots_slowly(spec, first_start),
+            starts_slowly(spec, first_start),
         );
         let mut nemesis = Nemesis::new(
             run,
@@ -122,8 +125,57 @@ impl<'a> FaultPhase<'a> {
         }
         if let Some(pool) = self.traffic.clients() {
             self.nemesis.record.dequeues = pool.plan_dequeues(self.episode.as_ref());
+            let mix = pool.plan_mix(self.episode.as_ref());
+            if let Some(mix) = mix.as_ref().filter(|mix| **mix != Mix::default()) {
+                self.run.note(format!("the mix of this run: {mix}"));
+            }
+            self.nemesis.record.mix = mix;
         }
         Ok(())
+    }
+
+    /// Returns a future that ends the faults of an episode whose reads suggest a loss.
+    pub(super) fn watch_reads(&self) -> impl Future<Output = Option<()>> + use<'a> {
+        let (traffic, request, machines) =
+            (self.traffic, &self.spec.request, self.recovery.machines);
+        let patience = self.episode.as_ref().and_then(|episode| episode.patience);
+        let (position, kinds) = (self.nemesis.position(), self.nemesis.shape.kinds.clone());
+        async move {
+            let patience = patience.filter(|_| !request.keep_going)?;
+            loop {
+                until_suspected(traffic.clients()?, patience).await;
+                // An earlier end would make the run of a correct system unknown.
+                if machines.upgrades_left() == 0
+                    && (kinds.is_empty() || position.borrow().injected > 0)
+                {
+                    break;
+                }
+            }
+            // A schedule that a change has set is followed to its end.
+            let mut changes = ChangeReader::default();
+            while let Some(change) = changes.take().ok()? {
+                matches!(change, FaultChange::Episode(_)).then_some(())?;
+            }
+            if let Source::Hunt(hunt) = &request.source {
+                hunt.note_suspicion();
+            }
+            traffic.end_early("reads keep missing acknowledged writes");
+            Some(())
+        }
+    }
+
+    /// Has an episode end between two bursts once its hunt's time is over, unless that would leave
+    /// a gap.
+    pub(super) fn limit_time(&mut self, is_unfinished: impl Fn() -> bool + Send + Sync + 'a) {
+        let Some(episode) = self.episode.clone() else {
+            return;
+        };
+        let (traffic, machines, cost) = (self.traffic, self.recovery.machines, cost_clock());
+        let time = self.spec.section.time;
+        self.nemesis.is_overdue = Box::new(move || {
+            let is_overdue = episode.is_overdue(cost(), time, &traffic.coverage());
+            is_overdue && machines.upgrades_left() == 0 && !is_unfinished()
+        });
     }
 
     /// Injects all faults. They continue for a while after their time if the work `is_unfinished`.
@@ -131,6 +183,8 @@ impl<'a> FaultPhase<'a> {
     pub(super) async fn inject(&mut self, is_unfinished: &(dyn Fn() -> bool + Sync)) -> Outcome {
         let (spec, time, began) = (self.spec, self.spec.section.time, Instant::now());
         self.remove_spares().await?;
+        self.nemesis
+            .begin_aiming(self.episode.as_ref(), self.length());
         let mut planner = Planner::new(self.nemesis.record.seed, self.nemesis.shape.clone());
         match (&spec.request.source, &self.episode) {
             (Source::Seed | Source::Hunt(_), None) => {
@@ -146,8 +200,15 @@ impl<'a> FaultPhase<'a> {
                 self.follow_drawn(schedule, &rounds, &mut planner).await?;
             }
             (Source::Seed | Source::Hunt(_), Some(episode)) => {
-                let schedule = episode.schedule(&self.nemesis.shape, time);
+                let shape = &self.nemesis.shape;
+                let schedule = match (episode.time, self.traffic, spec.faults.failover) {
+                    (Some(long), Traffic::Commands(_), None) if episode.is_long => {
+                        episode.planner(shape).fill_with_long_cuts(long)
+                    }
+                    _ => episode.schedule(shape, time),
+                };
                 let rounds = episode.rounds(time, &spec.faults);
+                self.nemesis.shape = episode.weigh(&self.nemesis.shape);
                 planner = episode.planner(&self.nemesis.shape);
                 self.follow_drawn(schedule, &rounds, &mut planner).await?;
             }
@@ -213,7 +274,7 @@ impl<'a> FaultPhase<'a> {
         if schedule.is_empty() {
             return self.follow(schedule, self.length()).await;
         }
-        let [cheap, slow] = if self.nemesis.shape.boots_slowly {
+        let [cheap, slow] = if self.nemesis.shape.weights.is_slow(NemesisKind::Crash) {
             split_off_reboots(schedule)
         } else {
             [schedule, Vec::new()]
@@ -394,9 +455,21 @@ impl<'a> FaultPhase<'a> {
 
     /// Notes what has shortened or slowed the faults, which `took` this long.
     fn note_lost_time(&mut self, took: Duration) {
+        self.early_end = self.traffic.early_end();
         let why = match self.traffic {
             Traffic::Clients(pool) => {
                 let state = pool.state();
+                if let Some(why) = self.early_end {
+                    self.run.note(format!("the faults end early: {why}"));
+                }
+                if let Some(limit) = state.throttle.lowest {
+                    let text = format!(
+                        "latency neared the timeout, so concurrency fell to {limit} for each server"
+                    );
+                    self.run.note(text.clone());
+                    self.gaps
+                        .push(Evidence::new(Code::Note, text).about("concurrency"));
+                }
                 if !state.is_full() && !state.pacer.last_rest.is_zero() {
                     self.run.note(
                         "the clients were paced, so that the history fits into memory; short \
@@ -407,11 +480,9 @@ impl<'a> FaultPhase<'a> {
                     "the faults end early, because a longer history could not be checked",
                 )
             }
-            Traffic::Commands(own) => {
-                self.early_end = own.early_end.get();
-                (2 * own.quiet.spent() > took && !self.nemesis.shape.kinds.is_empty())
-                    .then_some("quiet periods took most of the time for faults")
-            }
+            Traffic::Commands(own) => (2 * own.quiet.spent() > took
+                && !self.nemesis.shape.kinds.is_empty())
+            .then_some("quiet periods took most of the time for faults"),
         };
         self.gaps
             .extend(why.map(|why| Evidence::new(Code::PartialCoverage, why).about("time")));

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use mvm_clock::Instant;
 use mvm_lab_core::scenario::{Outcome, Run};
 use mvm_verdict::{Code, Evidence};
@@ -160,6 +160,7 @@ impl Pipeline<'_> {
         if !recovery.has_failed {
             let recovered = recovery.heal_and_wait(self.faults.nemesis.failovers);
             let recovered = run.step("heal and recover", recovered).await;
+            self.faults.nemesis.mark_cost();
             self.report(recovered.clone());
             so_far = so_far.and(recovered);
         }
@@ -177,8 +178,14 @@ impl Pipeline<'_> {
         let (driver, position) = (self.driver, self.faults.nemesis.position());
         let began = Instant::now();
         let text = || format!("{}; {}", *position.borrow(), driver.progress());
-        let is_unfinished = || driver.needs_more_time(began.elapsed());
-        let injected = with_status(text, self.faults.inject(&is_unfinished)).await;
+        let is_unfinished = move || driver.needs_more_time(began.elapsed());
+        self.faults.limit_time(is_unfinished);
+        let watch = self.faults.watch_reads().then(|_| std::future::pending());
+        let injected = tokio::select! {
+            biased;
+            injected = with_status(text, self.faults.inject(&is_unfinished)) => injected,
+            never = watch => never,
+        };
         injected.map_err(errors::of_faults)
     }
 

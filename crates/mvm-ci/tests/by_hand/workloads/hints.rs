@@ -61,6 +61,31 @@ for line in sys.stdin:
     }
 }
 
+#[test]
+fn an_episode_that_suspects_a_loss_ends_early_and_is_replayed_with_its_mix() {
+    let client = r#"
+import json, sys
+sets = {}
+for line in sys.stdin:
+    call = json.loads(line)
+    elements = sets.setdefault(call["key"], [])
+    if call["f"] == "add" and call["value"] != 9:
+        elements.append(call["value"])
+    print(json.dumps({"type": "ok", "value": elements if call["f"] == "read" else None}))
+"#;
+    let kind = "'set', consistency = 'eventual'";
+    let topology = TOPOLOGY.replace("\"register\"", kind).replace("2m", "3s");
+    let test = Test::new(&topology, "pass");
+    test.write("client.py", client);
+    test.expect("test . --for 3m --time 3m --jobs 1", 1, "[lost-data]");
+    let run = "mvm-ci-runs/latest/failure";
+    let mut saved = test.saved(run);
+    assert!(saved["time_ms"].as_u64().unwrap() < 180_000, "{saved}");
+    saved["mix"]["keys"] = 6.into();
+    test.write(&format!("{run}/workload.json"), &saved.to_string());
+    test.expect("replay", 1, "the mix of this run: normal load, 6 keys");
+}
+
 /// A queue or streams in a file. With `LOSSY`, the queue drops every tenth element.
 const COLLECTIONS: &str = r#"
 import fcntl, json, os, sys

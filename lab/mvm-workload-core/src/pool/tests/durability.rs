@@ -66,13 +66,13 @@ impl Store {
     }
 }
 
-/// Runs 300 operations and the final ones, and checks them. `serve` gets the number of the step,
+/// Runs 300 operations and the final ones. `serve` gets the number of the step,
 /// the client and the request. A fault begins at every hundredth step.
-fn simulate(
+fn drive(
     state: &mut PoolState,
     kind: DataModel,
     mut serve: impl FnMut(usize, usize, &Json) -> Answer,
-) -> CheckResult {
+) {
     let began = Instant::now();
     for step in 0..3000 {
         match step {
@@ -90,6 +90,15 @@ fn simulate(
         (&None, true),
         "{kind}"
     );
+}
+
+/// Like [`drive`], and checks the history.
+fn simulate(
+    state: &mut PoolState,
+    kind: DataModel,
+    serve: impl FnMut(usize, usize, &Json) -> Answer,
+) -> CheckResult {
+    drive(state, kind, serve);
     let mut checked = state
         .checker
         .final_snapshot()
@@ -133,6 +142,61 @@ fn a_store_that_forgets_at_each_restart_fails_in_every_kind_and_level() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn each_mix_can_be_checked_and_only_a_loss_is_suspected() {
+    use DataModel::{Append, Bank, Counter, Kv, Queue, Register, RwRegister, Set};
+    for kind in [Append, Bank, Counter, Kv, Queue, Register, RwRegister, Set] {
+        let mut suspected = [0, 0];
+        for (seed, forgets) in (0..24).zip([false, true].into_iter().cycle()) {
+            let (mut state, mut store) = (members(kind, kind.levels()[0], seed), Store::default());
+            state.is_mixed = true;
+            state.generator.set_mix(Mix {
+                load: Load::Normal,
+                ..Mix::draw(kind, seed)
+            });
+            drive(&mut state, kind, |step, _, call| {
+                store.0.retain(|_, _| !(forgets && step == 100));
+                store.apply(kind, call)
+            });
+            suspected[usize::from(forgets)] += state.checker.snapshot(false).suspects(200).len();
+            let verdict = state.checker.final_snapshot().verdict(TIMEOUT);
+            assert!(
+                forgets || verdict.validity == Validity::Valid,
+                "{kind} {seed}"
+            );
+        }
+        assert_eq!(suspected.map(|count| count > 0), [false, true], "{kind}");
+    }
+}
+
+#[test]
+fn episodes_differ_but_only_during_their_schedules() {
+    let (hunt, kind) = (Hunt::new(1), DataModel::Register);
+    let mixes = [(); 60].map(|()| hunt.next_episode().mix(kind));
+    assert_eq!(mixes[0], Mix::default());
+    assert!(mixes.iter().any(|mix| mix.load == Load::Idle));
+    let is_wanted = |mix: &Mix| mix.factors.get("cas") == Some(&0) && mix.load != Load::Idle;
+    let mix = mixes.into_iter().find(is_wanted).unwrap();
+    for (is_mixed, missing) in [(true, vec!["cas"]), (false, vec![])] {
+        let (mut state, mut store) = (members(kind, "linearizable", 1), Store::default());
+        state.is_mixed = is_mixed;
+        state
+            .generator
+            .set_mix(serde_json::from_value(json!(mix)).unwrap());
+        drive(&mut state, kind, |_, _, call| store.apply(kind, call));
+        assert_eq!(state.coverage.missing_operations(), missing);
+    }
+}
+
+#[test]
+fn a_hunt_stops_suspecting_a_system_with_stale_reads() {
+    let hunt = Hunt::new(1);
+    for patience in [Some(5), Some(20), None] {
+        assert_eq!(hunt.next_episode().patience, patience);
+        hunt.note_suspicion();
     }
 }
 
