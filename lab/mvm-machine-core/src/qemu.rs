@@ -53,8 +53,8 @@ pub(crate) enum Start {
 /// How much translated code a TCG machine keeps, as a share of its memory. QEMU's own choice is up to 1 GiB whatever the
 /// guest, and one that runs for minutes fills it.
 const TRANSLATED_SHARE: u32 = 4;
-/// Less than this is translated again and again.
-const TRANSLATED_MIB_MIN: u32 = 32;
+/// One server in Go needs 70 MiB, and each restart adds to that. Unused space takes no memory.
+const TRANSLATED_MIB_MIN: u32 = 256;
 /// The cycle counter of a stepped guest counts virtual nanoseconds.
 const STEPPED_COUNTER_KHZ: u32 = 1_000_000;
 /// [`mvm_clock::EPOCH`], on the guest's own clock.
@@ -456,7 +456,7 @@ mod tests {
             -display none
             -sandbox on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny
             -machine q35,vmport=off,usb=off,hpet=off,sata=off,smbus=off,memory-backend=ram
-            -accel tcg,tb-size=64
+            -accel tcg,tb-size=256
             -cpu max,-erms,-fsrm,-smap,-smep
             -smp 1
             -m 256M

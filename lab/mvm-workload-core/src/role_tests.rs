@@ -173,10 +173,6 @@ fn a_leader_draws_only_faults_that_may_hit_it() {
 fn slow_reboots_come_last() {
     let mut planner = Planner::new(1, shape("machines = 'all'"));
     let reboots = |faults: &[PlannedFault]| faults.iter().any(|fault| fault.action.reboots());
-    let hunt = Hunt::new(1);
-    let episodes = [(); 2].map(|()| hunt.next_episode().schedule(&planner.shape, 10 * MINUTE));
-    assert!(!reboots(&episodes[0]) && reboots(&episodes[1]));
-
     let schedule = planner.fill(10 * MINUTE);
     let end_ms = |faults: &[PlannedFault]| faults.iter().map(PlannedFault::end_ms).max().unwrap();
     let [cheap, slow] = split_off_reboots(schedule.clone());

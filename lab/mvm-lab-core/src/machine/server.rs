@@ -208,6 +208,19 @@ impl Machine {
             .await?
     }
 
+    /// Returns whether a server is a unit of systemd that has no process now.
+    #[boxed]
+    pub async fn lacks_unit_process(&self, server: &Server) -> bool {
+        server
+            .service
+            .as_ref()
+            .is_some_and(|name| !self.has_service(name))
+            && self
+                .signal(FIND, &server.process, Signal::None, None)
+                .await
+                .is_err()
+    }
+
     /// Stops a server gracefully, kills the processes that remain, and waits for their end. It
     /// stays stopped, whatever its restart policy, until [`Machine::start_server`] or the machine's
     /// next start. It may have stopped already.
@@ -262,7 +275,7 @@ impl Machine {
 
     async fn kill_remaining(&self, server: &Server, owner: Owner) -> Result<(), MachineError> {
         // The guest refuses if no process is left.
-        if let Err(error) = self.signal(STOP, &server.process, Signal::Kill).await
+        if let Err(error) = self.signal(STOP, &server.process, Signal::Kill, None).await
             && !is_refused_fault(&error)
         {
             return Err(error);

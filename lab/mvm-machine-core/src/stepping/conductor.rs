@@ -67,6 +67,8 @@ pub(super) struct State {
     attendants: usize,
     pub(super) hurry: Hurry,
     buffer: Vec<u8>,
+    /// Of all machines, also of those that have ended.
+    instructions: u64,
 }
 
 /// Keeps a released simulation running until it is dropped.
@@ -145,6 +147,11 @@ impl Conductor {
     /// Returns the virtual time since the start.
     pub fn elapsed(&self) -> Duration {
         self.simulation.elapsed()
+    }
+
+    /// Returns the virtual time that all machines together have spent on instructions.
+    pub fn processor_time(&self) -> Duration {
+        Duration::from_nanos(self.state().instructions << super::SHIFT)
     }
 
     /// Ends the deterministic part, so that people can look into the machines. No more steps are hashed. Time is paused, except
@@ -300,7 +307,11 @@ impl State {
             let machine = self.machine(number);
             match machine.ask(|qemu| qemu.finish_step(&hurry)) {
                 Answer::Barrier(barrier) => {
+                    // A snapshot brings its own count.
+                    let has_run = machine.phase != Phase::Starting;
+                    let executed = barrier.instructions.abs_diff(machine.last.instructions);
                     machine.reach(barrier, at);
+                    self.instructions += executed * u64::from(has_run);
                     return true;
                 }
                 Answer::Blocked => {

@@ -2,7 +2,7 @@
 
 use mvm_lab_core::fault::NemesisKind;
 
-use super::{Action, FaultLayer, PlannedFault, Planner, Target};
+use super::{Action, FaultLayer, PlannedFault, Planner, Target, windows::RESTARTS};
 
 /// Shorter faults are hardly noticed.
 const SHORTEST_MS: u64 = 500;
@@ -95,19 +95,19 @@ impl<'p> Burst<'p> {
 
     /// Has the last fault return during the recovery from it, if it ends the server.
     pub(super) fn repeat_last(&mut self) {
-        let (random, is_slow) = (&mut self.planner.random, self.planner.shape.boots_slowly);
+        let (random, weights) = (&mut self.planner.random, &self.planner.shape.weights);
         let Some(fault) = self.faults.last_mut() else {
             return;
         };
-        let shares = match fault.action {
-            // The server is the last thing that an operating system starts.
-            Action::Crash | Action::Power { .. } if is_slow => vec![0.7 + 0.35 * random.f64()],
-            Action::Kill | Action::Crash | Action::Power { .. } => {
-                Vec::from_iter((0..3).map(|third| (f64::from(third) + random.f64()) * 0.35))
-            }
-            _ => Vec::new(),
-        };
-        fault.again = Vec::from_iter(shares.iter().map(|share| (share * 100.0).round() / 100.0));
+        if RESTARTS.contains(&fault.action.kind()) {
+            let hits = if weights.is_slow(fault.action.kind()) {
+                1
+            } else {
+                3
+            };
+            let percent = |hit| (f64::from(hit) + random.f64()) * 105.0 / f64::from(hits);
+            fault.again = Vec::from_iter((0..hits).map(percent).map(|it| it.round() / 100.0));
+        }
     }
 
     pub(super) fn finish(mut self) -> Vec<PlannedFault> {

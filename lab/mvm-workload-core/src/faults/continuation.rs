@@ -37,15 +37,12 @@ impl Planner {
         schedule
     }
 
-    /// No burst doubles a degradation, or slows down a boot that is slow already.
+    /// No burst doubles a degradation, or slows down a restart that is slow already.
     fn keeps_apart(&self, old: &PlannedFault, new: &PlannedFault) -> bool {
         let kinds = [old.action.kind(), new.action.kind()];
         let is_doubled = kinds[0] == kinds[1] && old.action.layer() == FaultLayer::Degradation;
         let slows = kinds.iter().any(|kind| matches!(kind, Cpu | SlowDisk));
-        let boots = kinds
-            .iter()
-            .any(|kind| kind.reboots() || kind.changes_version());
-        is_doubled || self.shape.boots_slowly && slows && boots
+        is_doubled || slows && kinds.iter().any(|kind| self.shape.weights.is_slow(*kind))
     }
 }
 

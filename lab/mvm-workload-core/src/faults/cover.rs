@@ -1,8 +1,11 @@
-//! Completes a schedule with the kinds and roles that it lacks, and sets its reboots apart.
+//! Opens a hunt with each kind, completes a schedule with the kinds and roles that it lacks, and
+//! sets its reboots apart.
+
+use std::time::Duration;
 
 use mvm_lab_core::fault::NemesisKind::{self, Kill, Partition, Power, ThreadPause};
 
-use super::{PlannedFault, Planner, Site, Target, burst::Burst, windows::Window};
+use super::{PlannedFault, Planner, Site, Target, burst::Burst, millis, windows::Window};
 
 /// Each role gets those of these kinds that can hit it.
 const ESSENTIAL_KINDS: [NemesisKind; 3] = [Partition, Kill, Power];
@@ -20,6 +23,48 @@ impl Site {
 }
 
 impl Planner {
+    /// Draws each kind once, cheapest first, and then fills the rest of `time`. Kinds come in
+    /// windows where they can, so that this finds as much as other schedules.
+    pub(crate) fn open(&mut self, time: Duration) -> Vec<PlannedFault> {
+        let (all, mut schedule) = (self.shape.kinds.clone(), Vec::new());
+        // Faults must meet the mixed versions of a rollout.
+        if all.iter().any(|kind| kind.changes_version()) {
+            schedule = self.fill(time);
+        }
+        let rank = |kind: NemesisKind| 2 * u8::from(kind.reboots()) + u8::from(kind == Kill);
+        let mut windows = Window::ALL.to_vec();
+        for most in 0..=2 {
+            let kinds = Vec::from_iter(all.iter().copied().filter(|kind| rank(*kind) <= most));
+            self.reshape(self.damaged.clone(), kinds.clone());
+            if most > 0 && self.shape.weights.is_slow(Power) {
+                windows.retain(|window| *window == Window::Blackout);
+            }
+            while let Some(mut left) = self.scopes.first().cloned() {
+                left.kinds
+                    .retain(|kind| schedule.iter().all(|it| it.action.kind() != *kind));
+                if left.kinds.is_empty() {
+                    break;
+                }
+                self.place = 0;
+                let first = windows.extract_if(.., |it| it.is_possible(&left)).take(1);
+                let burst = self
+                    .window(first.collect())
+                    .unwrap_or_else(|| self.overlap(&left.kinds));
+                self.append_varied(&mut schedule, burst);
+                let is_new = |kind| schedule.iter().all(|it| it.action.kind() != kind);
+                if kinds.iter().any(|it| it.is_operator_fault() && is_new(*it)) {
+                    self.append_operation(&mut schedule);
+                }
+            }
+            self.cover(&mut schedule, &kinds);
+            if most == 0 {
+                self.cover_partial_cuts(&mut schedule);
+            }
+        }
+        self.fill_until(&mut schedule, millis(time));
+        schedule
+    }
+
     /// Appends bursts until `schedule` has each of `kinds` that the planner has.
     pub(crate) fn cover(&mut self, schedule: &mut Vec<PlannedFault>, kinds: &[NemesisKind]) {
         for place in 0..self.scopes.len() {

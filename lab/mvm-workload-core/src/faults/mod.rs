@@ -6,12 +6,15 @@
 //! on a quick and on a slow host.
 
 mod action;
+mod aim;
 mod burst;
 mod casting;
 mod continuation;
+mod costs;
 mod cover;
 mod eligibility;
 mod failover;
+mod long_cuts;
 mod operations;
 mod planned;
 mod planner;
@@ -26,6 +29,7 @@ mod windows;
 
 pub use self::{
     action::{Action, Victim},
+    aim::Aim,
     planned::PlannedFault,
     planner::{Planner, Shape, machines_needed},
     repetition::Round,
@@ -33,7 +37,9 @@ pub use self::{
 };
 pub(crate) use self::{
     action::{FaultLayer, among},
+    aim::{AIMED_KINDS, Activity, AimPlanner},
     casting::Casting,
+    costs::{Costs, Weights, cost_clock, emulated},
     cover::split_off_reboots,
     eligibility::{has_root_disk, have_one_role},
     failover::{Failovers, SearchRound},

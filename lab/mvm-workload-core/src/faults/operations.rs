@@ -55,10 +55,14 @@ impl Planner {
             return;
         }
         // A new member takes long to catch up.
-        let costs = kinds
-            .into_iter()
-            .map(|kind| (kind, 2 + u32::from(kind.changes_members())));
-        if let Some(kind) = self.operator_kinds.draw(&mut self.random, costs) {
+        let costs = kinds.into_iter().map(|kind| {
+            (
+                kind,
+                2 + u32::from(kind.changes_members()),
+                self.shape.weights.of(kind),
+            )
+        });
+        if let Some(kind) = self.operator_kinds.draw_weighted(&mut self.random, costs) {
             let mut burst = self.operator_burst(kind);
             self.vary_load(&mut burst);
             self.append(schedule, burst);
@@ -110,7 +114,7 @@ impl Planner {
         };
         self.place = place;
         let mut kinds = self.scope().kinds.clone();
-        if kind.changes_version() && self.shape.boots_slowly {
+        if self.shape.weights.is_slow(kind) {
             // They would make a slow boot take minutes.
             kinds.retain(|other| !matches!(other, Cpu | SlowDisk));
         }

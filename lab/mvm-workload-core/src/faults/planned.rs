@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Action, FaultLayer, Target};
+use super::{Action, Aim, FaultLayer, Target};
 use crate::load::Load;
 
 /// One fault of a schedule.
@@ -51,8 +51,8 @@ pub struct PlannedFault {
     /// Whether a member's server is stopped before its removal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub while_down: bool,
-    /// Repeats the fault during the recovery from it, each time after this share of a measured
-    /// restart.
+    /// Repeats the fault during the recovery from it, each time after this share of the time from
+    /// the start of the server's process until it listens.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub again: Vec<f64>,
     /// Whether a power loss comes at once, and drops all unflushed writes, if a change is
@@ -62,6 +62,9 @@ pub struct PlannedFault {
     /// The load from shortly before its burst to the end of that.
     #[serde(default, skip_serializing_if = "is_normal")]
     pub load: Load,
+    /// The file call that it waits for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aim: Option<Aim>,
 }
 
 fn is_normal(load: &Load) -> bool {
@@ -109,6 +112,7 @@ impl PlannedFault {
             again: Vec::new(),
             on_acknowledgement: false,
             load: Load::Normal,
+            aim: None,
         }
     }
 
@@ -197,6 +201,9 @@ impl fmt::Display for PlannedFault {
             write!(out, " until failover, and then")?;
         }
         write!(out, " for {:.1} s", self.lasts_ms as f64 / 1000.0)?;
+        if let Some(hit) = self.aimed_hit() {
+            write!(out, " ({hit})")?;
+        }
         if self.again.is_empty() {
             Ok(())
         } else {

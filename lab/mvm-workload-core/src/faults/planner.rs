@@ -3,7 +3,8 @@
 //! A schedule is a sequence of bursts with short gaps, in stretches of 20 to 30 s. A stretch has
 //! either one kind, because faults hide each other's bugs, or overlapping kinds, because other bugs
 //! need two faults. Every choice takes the least used candidate, which is drawing without
-//! replacement. Each burst stays within one [`Scope`].
+//! replacement. Expensive kinds count as several uses (`costs`). Each burst stays within one
+//! [`Scope`].
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
@@ -12,14 +13,12 @@ use mvm_lab_core::fault::NemesisKind;
 use mvm_topology::DeclaredFaults;
 
 use super::{
-    Action, FaultLayer, PlannedFault, Site, Sites, Target, burst::Burst, millis,
+    Action, FaultLayer, PlannedFault, Site, Sites, Target, Weights, burst::Burst, millis,
     operations::OperatorWindow, scope::Scope, windows::Window,
 };
 use crate::load::Load;
 
 const STRETCH_MS: RangeInclusive<u64> = 20_000..=30_000;
-/// The cost of a slow boot, in ordinary faults. It is drawn less often by this factor.
-const SLOW_BOOT_COST: u32 = 6;
 /// An idle system gets a change within a stall of this length.
 const IDLE_STALL_MS: u64 = 2000;
 
@@ -31,8 +30,7 @@ pub struct Shape {
     pub(crate) declared: DeclaredFaults,
     /// The average time from one burst to the next.
     pub(crate) every: Duration,
-    /// Whether a boot takes as long as several other faults.
-    pub(crate) boots_slowly: bool,
+    pub(crate) weights: Weights,
     /// Whether `cpu` leaves enough for test commands with time limits of their own.
     pub(crate) has_mild_cpu: bool,
 }
@@ -45,7 +43,7 @@ impl Shape {
             kinds: kinds.to_vec(),
             declared: DeclaredFaults::default(),
             every,
-            boots_slowly: false,
+            weights: Weights::default(),
             has_mild_cpu: false,
         }
     }
@@ -63,11 +61,26 @@ impl<T: Copy + Ord> UsageCounts<T> {
         random: &mut Rng,
         candidates: impl IntoIterator<Item = (T, u32)>,
     ) -> Option<T> {
-        let total = |(one, cost)| (one, self.0.get(&one).copied().unwrap_or(0) + cost);
-        let mut totals = Vec::from_iter(candidates.into_iter().map(total));
-        random.shuffle(&mut totals);
-        let (drawn, total) = totals.into_iter().min_by_key(|(_, total)| *total)?;
-        self.0.insert(drawn, total);
+        self.draw_weighted(
+            random,
+            candidates.into_iter().map(|(one, cost)| (one, cost, 1)),
+        )
+    }
+
+    /// Multiplies each cost by a weight. Half of the surplus counts only after the draw, or a short
+    /// hunt would end before the turn of heavy candidates.
+    pub(super) fn draw_weighted(
+        &mut self,
+        random: &mut Rng,
+        candidates: impl IntoIterator<Item = (T, u32, u32)>,
+    ) -> Option<T> {
+        let mut all = Vec::from_iter(candidates);
+        random.shuffle(&mut all);
+        let turn = |(one, cost, weight): &(T, u32, u32)| {
+            2 * self.0.get(one).unwrap_or(&0) + cost * (1 + weight)
+        };
+        let (drawn, cost, weight) = all.into_iter().min_by_key(turn)?;
+        *self.0.entry(drawn).or_default() += cost * weight;
         Some(drawn)
     }
 }
@@ -168,7 +181,7 @@ impl Planner {
     }
 
     /// Ordinary bursts take turns with those around an operation or a change of members.
-    fn fill_until(&mut self, schedule: &mut Vec<PlannedFault>, until_ms: u64) {
+    pub(super) fn fill_until(&mut self, schedule: &mut Vec<PlannedFault>, until_ms: u64) {
         while end_ms(schedule) < until_ms {
             let count = schedule.len();
             self.append_ordinary(schedule);
@@ -186,19 +199,25 @@ impl Planner {
         if self.stretch_left_ms == 0 {
             self.begin_stretch();
         }
-        let (before, mut burst) = (end_ms(schedule), self.burst());
+        let (before, burst) = (end_ms(schedule), self.burst());
+        let surplus = |it: &PlannedFault| u64::from(self.shape.weights.of(it.action.kind()) - 1);
+        let waits_ms = burst.iter().map(surplus).sum::<u64>() * self.every_ms();
+        self.append_varied(schedule, burst);
+        let spent_ms = end_ms(schedule) - before + waits_ms;
+        self.stretch_left_ms = self.stretch_left_ms.saturating_sub(spent_ms);
+    }
+
+    /// Appends a burst with its thread pauses and its load.
+    pub(super) fn append_varied(
+        &mut self,
+        schedule: &mut Vec<PlannedFault>,
+        mut burst: Vec<PlannedFault>,
+    ) {
         if self.has(NemesisKind::ThreadPause) && (schedule.is_empty() || self.random.bool()) {
             self.pause_all_threads(&mut burst);
         }
         self.vary_load(&mut burst);
-        let slow_boots = burst
-            .iter()
-            .filter(|fault| self.cost(fault.action.kind()) > 1)
-            .count();
         self.append(schedule, burst);
-        let boots_ms = slow_boots as u64 * u64::from(SLOW_BOOT_COST) * self.every_ms();
-        let spent_ms = end_ms(schedule) - before + boots_ms;
-        self.stretch_left_ms = self.stretch_left_ms.saturating_sub(spent_ms);
     }
 
     fn begin_stretch(&mut self) {
@@ -211,7 +230,8 @@ impl Planner {
             .iter()
             .filter(|kind| FaultLayer::of(**kind) != FaultLayer::Degradation)
             .filter(|kind| **kind != NemesisKind::ClientCut && self.has(**kind));
-        let severe = Vec::from_iter(severe.map(|kind| (*kind, self.cost(*kind))));
+        // A stretch of an expensive kind has fewer bursts, so it needs no weight.
+        let severe = Vec::from_iter(severe.map(|kind| (*kind, 1)));
         self.solo = is_solo
             .then(|| self.solos.draw(&mut self.random, severe))
             .flatten();
@@ -237,13 +257,20 @@ impl Planner {
         let possible = Window::ALL
             .into_iter()
             .filter(|window| aims && window.is_possible(self.scope()));
-        // Chance decides which writes survive a power loss, so it takes more attempts than others.
-        let cost = |window| 2 - u32::from(window == Window::Blackout && !self.shape.boots_slowly);
-        let possible = Vec::from_iter(possible.map(|window| ((self.place, window), cost(window))));
-        match self.windows.draw(&mut self.random, possible) {
-            Some((_, window)) => window.draw(Burst::new(self)),
-            None => self.overlap(&self.scope().kinds.clone()),
-        }
+        self.window(possible.collect())
+            .unwrap_or_else(|| self.overlap(&self.scope().kinds.clone()))
+    }
+
+    /// Draws a burst for one of the `possible` windows.
+    pub(super) fn window(&mut self, possible: Vec<Window>) -> Option<Vec<PlannedFault>> {
+        let possible = Vec::from_iter(possible.into_iter().map(|window| {
+            // Chance decides which writes survive a power loss, so it takes more attempts.
+            let cost = 2 - u32::from(window == Window::Blackout);
+            let weight = window.weight(self.scope(), &self.shape.weights);
+            ((self.place, window), cost, weight)
+        }));
+        let (_, window) = self.windows.draw_weighted(&mut self.random, possible)?;
+        Some(window.draw(Burst::new(self)))
     }
 
     /// Draws the load of a burst. An idle system would leave a side of a cut without operations.
@@ -325,8 +352,8 @@ impl Planner {
         };
         let outage = self.kind(&of(FaultLayer::Outage, kinds));
         let mut left = kinds.to_vec();
-        if outage.is_some_and(|kind| self.cost(kind) > 1) {
-            // They would make a slow boot take minutes.
+        if outage.is_some_and(|kind| self.shape.weights.is_slow(kind)) {
+            // They would make a slow restart take minutes.
             left.retain(|kind| !matches!(kind, NemesisKind::Cpu | NemesisKind::SlowDisk));
         }
         let mut burst = Burst::new(self);
@@ -383,27 +410,23 @@ impl Planner {
         let asked = candidates
             .iter()
             .filter(|kind| self.scope().kinds.contains(kind));
-        let asked = Vec::from_iter(asked.map(|kind| ((self.place, *kind), self.cost(*kind))));
-        Some(self.kinds.draw(&mut self.random, asked)?.1)
+        let asked = Vec::from_iter(
+            asked.map(|kind| ((self.place, *kind), 1, self.shape.weights.of(*kind))),
+        );
+        Some(self.kinds.draw_weighted(&mut self.random, asked)?.1)
     }
 
     /// Draws one of `candidates` that `kind` has, or else any of its targets.
     pub(super) fn target(&mut self, kind: NemesisKind, candidates: &[Target]) -> Target {
         let all = targets(kind, self.scope().machines.len());
         let fitting = all.iter().filter(|target| candidates.contains(target));
-        let drawn = self.targets.draw(
-            &mut self.random,
-            fitting.map(|target| ((self.place, kind, *target), 1)),
-        );
+        // Each machine pays for its own restart.
+        let is_slow = self.shape.weights.is_slow(kind);
+        let cost =
+            |target| 1 + u32::from(is_slow && !matches!(target, Target::One | Target::Leader));
+        let costs = fitting.map(|target| ((self.place, kind, *target), cost(*target)));
+        let drawn = self.targets.draw(&mut self.random, costs);
         drawn.map_or(all[0], |(.., target)| target)
-    }
-
-    fn cost(&self, kind: NemesisKind) -> u32 {
-        if kind.reboots() && self.shape.boots_slowly {
-            SLOW_BOOT_COST
-        } else {
-            1
-        }
     }
 
     pub(super) fn every_ms(&self) -> u64 {

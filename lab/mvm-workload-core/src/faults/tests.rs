@@ -15,7 +15,7 @@ fn names(count: usize) -> Vec<String> {
 
 fn planner(seed: u64, machines: usize, kinds: &[NemesisKind]) -> Planner {
     let shape = Shape {
-        boots_slowly: seed.is_multiple_of(2),
+        weights: Weights::estimate(seed.is_multiple_of(2)),
         ..Shape::uniform(&names(machines), kinds, Duration::from_secs(5))
     };
     Planner::new(seed, shape)
@@ -96,18 +96,44 @@ fn a_kind_that_the_planner_lacks_is_not_covered() {
 }
 
 #[test]
-fn slow_boots_are_rare() {
-    let counts = Vec::from_iter((0..100).step_by(2).map(|seed| {
-        let schedule = run(seed, 3, &FaultChoice::default().kinds, MINUTE);
-        let boots = schedule.iter().filter(|fault| fault.action.reboots());
-        boots.map(|fault| 1 + fault.again.len()).sum::<usize>()
-    }));
-    // Each run needs one crash and one power loss.
-    assert!(
-        counts.iter().sum::<usize>() <= counts.len() * 5 / 2
-            && counts.iter().all(|count| *count <= 4),
-        "{counts:?}"
-    );
+fn expensive_kinds_are_rarer_and_keep_their_share_of_the_time() {
+    use NemesisKind::{Hang, Kill, Partition, Power};
+    let faults = [Hang, Partition, Kill, Power].map(|it| fault(Action::taking_out(it), "n1", "n1"));
+    let marks = [(0, 0), (1, 5), (3, 25), (4, 125)].map(|(at, s)| (at, Duration::from_secs(s)));
+    let mut costs = Costs::default();
+    costs.add(&faults, &marks);
+    let measured = costs.weights();
+    assert_eq!(faults.map(|it| measured.of(it.action.kind())), [1, 1, 4, 6]);
+    for kind in [Kill, Power] {
+        let [equal, rationed] = [&Weights::default(), &measured].map(|weights| {
+            let mut planner = planner(1, 3, &FaultChoice::default().kinds);
+            planner.shape.weights = weights.clone();
+            let all = Vec::from_iter(planner.fill(600 * MINUTE).iter().map(|it| it.action.kind()));
+            let total: u32 = all.iter().map(|it| weights.of(*it)).sum();
+            let count = all.iter().filter(|it| **it == kind).count() as f64;
+            count * f64::from(weights.of(kind)) / f64::from(total)
+        });
+        assert!(
+            (0.8..2.0).contains(&(rationed / equal)),
+            "{kind}: {rationed}, {equal}"
+        );
+    }
+}
+
+#[test]
+fn a_hunt_opens_with_each_kind_and_restarts_last() {
+    let mut kinds = FaultChoice::default().kinds;
+    kinds.retain(|kind| *kind != NemesisKind::ThreadPause);
+    for seed in 0..50 {
+        let schedule = planner(seed, 3, &kinds).open(Duration::ZERO);
+        assert_eq!(kinds_of(&schedule), BTreeSet::from_iter(kinds.clone()));
+        assert!(schedule.len() <= kinds.len() + 4, "{seed}");
+        let outages = schedule
+            .iter()
+            .filter(|it| it.action.layer() != FaultLayer::Degradation);
+        let first = outages.take_while(|it| !it.action.reboots());
+        assert_eq!(first.skip_while(|it| it.action != Action::Kill).count(), 1);
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use mvm_lab_core::fault::NemesisKind::{
     self, Clock, Crash, Hang, Kill, OneWay, Partition, Pause, Power, SlowDisk, Stop,
 };
 
-use super::{Action, PlannedFault, Target, burst::Burst, scope::Scope};
+use super::{Action, PlannedFault, Target, Weights, burst::Burst, scope::Scope};
 
 /// Kinds that take a machine out and leave its memory.
 const HOLDS: &[NemesisKind] = &[Partition, Stop, Pause, Hang];
@@ -72,6 +72,16 @@ impl Window {
         let (machines, first, second) = self.needs();
         let has = |kinds: &[NemesisKind]| kinds.iter().any(|kind| scope.kinds.contains(kind));
         scope.machines.len() >= machines && has(first) && second.is_none_or(has)
+    }
+
+    /// Returns the weight of the heaviest kind that it cannot avoid.
+    pub(super) fn weight(self, scope: &Scope, weights: &Weights) -> u32 {
+        let (_, first, second) = self.needs();
+        let least = |kinds: &[NemesisKind]| {
+            let kinds = kinds.iter().filter(|kind| scope.kinds.contains(kind));
+            kinds.map(|kind| weights.of(*kind)).min()
+        };
+        least(first).max(second.and_then(least)).unwrap_or(1)
     }
 
     /// Draws a window that is possible.

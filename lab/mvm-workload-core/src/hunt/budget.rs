@@ -12,6 +12,8 @@ const ENTRYPOINTS_MIN: Duration = Duration::from_secs(120);
 const ORDINARY_FIRST: u32 = 8;
 /// A cluster serves at least this many episodes, and this multiple of the time of its set-up.
 const CLUSTER_USES: u32 = 5;
+/// An episode's faults take this multiple of the time of its start.
+const START_USES: u32 = 10;
 
 /// The time of a hunt, on the host's clock. Without any, all episodes are ordinary.
 #[derive(Debug, Default)]
@@ -19,6 +21,10 @@ pub struct Budget {
     allowed: Duration,
     /// The time that has passed.
     pub spent: Duration,
+    /// The shortest time to the first fault of an episode that could start from a saved cluster.
+    pub start: Option<Duration>,
+    /// The cost of all faults of a deterministic hunt, by their instructions.
+    pub(super) emulated: Duration,
     /// An episode that takes this long fails, so none is planned for more than a quarter of it.
     pub(crate) timeout: Option<Duration>,
     /// Whether only entrypoints run. Nothing shows whether they have reached their checks.
@@ -50,14 +56,7 @@ impl Budget {
     /// Returns the length of the episode `part`, unless it is ordinary. After a third of the hunt,
     /// one takes half of it. Of the others, each doubling is a quarter as frequent.
     pub(super) fn length(&mut self, part: u32, random: u64) -> Option<Duration> {
-        let (scheduled, took) = self.observed;
-        let fitting = |share: u32| {
-            let host = self.left().min(self.allowed / share);
-            let host = self.timeout.map_or(host, |it| host.min(it / 4)).as_millis();
-            let ms = (host * scheduled.as_millis()).checked_div(took.as_millis())?;
-            Some(EPISODE_MAX.min(Duration::from_secs(u64::try_from(ms / 1000).ok()?)))
-        };
-        let is_longer = |time: &Duration| *time >= EPISODE * 3 / 2;
+        let fitting = |share: u32| self.fitting(self.allowed / share);
         if self.long.is_none() && self.spent >= self.allowed / 3 {
             let overruns = self.has_only_entrypoints && self.timeout.is_none();
             let least = ENTRYPOINTS_MIN * u32::from(overruns && self.spent < self.allowed);
@@ -66,6 +65,31 @@ impl Budget {
         }
         let drawn = EPISODE * (1 << (random.trailing_zeros() / 2).min(10));
         Some(drawn.min(fitting(8)?)).filter(|time| part >= ORDINARY_FIRST && is_longer(time))
+    }
+
+    /// Returns the length that is worth an episode's start, if an ordinary one is not.
+    pub(super) fn worth_start(&self) -> Option<Duration> {
+        // Some losses show only in the final reads, so a hunt still has several.
+        self.fitting((self.start? * START_USES).min(self.allowed / 4))
+            .filter(is_longer)
+    }
+
+    /// Returns the length of a schedule that takes the time `host`, or as much of it as is left.
+    fn fitting(&self, host: Duration) -> Option<Duration> {
+        let ((scheduled, took), host) = (self.observed, host.min(self.left()));
+        let host = self.timeout.map_or(host, |it| host.min(it / 4)).as_millis();
+        let ms = (host * scheduled.as_millis()).checked_div(took.as_millis())?;
+        Some(EPISODE_MAX.min(Duration::from_secs(u64::try_from(ms / 1000).ok()?)))
+    }
+
+    /// Returns the time that is left for the next episode's faults, as a cost: a deterministic run
+    /// must not read the host's clock.
+    pub(super) fn allowance(&self) -> Option<Duration> {
+        let left = self.left().saturating_sub(self.start.unwrap_or_default());
+        let rate =
+            Some(self.emulated.div_duration_f64(self.observed.1)).filter(|it| it.is_normal());
+        let cost = Duration::try_from_secs_f64(left.as_secs_f64() * rate.unwrap_or(1.0));
+        cost.ok().filter(|_| !self.has_only_entrypoints)
     }
 
     /// Notes that an episode of this length has ended early, so that another may be the long one.
@@ -89,6 +113,10 @@ impl Budget {
     const fn left(&self) -> Duration {
         self.allowed.saturating_sub(self.spent)
     }
+}
+
+fn is_longer(time: &Duration) -> bool {
+    *time >= EPISODE * 3 / 2
 }
 
 #[cfg(test)]
@@ -122,6 +150,19 @@ mod tests {
             assert!(all.iter().sum::<u64>() < 36_060);
             assert!((5..=50).contains(&clusters), "{clusters}");
         }
+    }
+
+    #[test]
+    fn a_slow_start_makes_episodes_longer_and_leaves_less_for_faults() {
+        let mut budget = Budget::new(100 * EPISODE);
+        budget.observe(EPISODE, 2 * EPISODE);
+        budget.start = Some(EPISODE / 6);
+        assert_eq!(budget.worth_start(), None);
+        budget.start = Some(EPISODE);
+        assert_eq!(budget.worth_start(), Some(5 * EPISODE));
+        assert_eq!(budget.allowance(), Some(99 * EPISODE));
+        budget.emulated = EPISODE;
+        assert_eq!(budget.allowance(), Some(99 * EPISODE / 2));
     }
 
     #[test]

@@ -6,36 +6,58 @@ use std::{
     time::Duration,
 };
 
+use mvm_check_core::checkers::DataModel;
 use mvm_clock::derive_seed;
 use mvm_lab_core::fault::NemesisKind;
 use mvm_topology::FaultSection;
 use serde::{Deserialize, Serialize};
 
+use super::budget::EPISODE;
 use crate::{
-    faults::{Failovers, PlannedFault, Planner, SearchRound, Shape},
-    load::Dequeues,
+    coverage::Coverage,
+    coverage::PointTable,
+    faults::{Failovers, PlannedFault, Planner, SearchRound, Shape, Weights},
+    generator::Mix,
+    load::{Dequeues, Load},
 };
 
 /// An episode draws all earlier parts of its schedule again, so a new one begins after this many.
-const PARTS_MAX: u32 = 256;
+pub(super) const PARTS_MAX: usize = 32;
 
 /// Everything that an episode takes from its hunt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Episode {
     pub(super) hunt_seed: u64,
     /// Its part of the hunt's schedule, from 0.
-    pub(super) part: u32,
-    /// The duration of its faults, if it is longer than an ordinary episode.
+    pub(crate) part: u32,
+    /// The duration of its faults, if that exceeds the workload's time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) time: Option<Duration>,
+    /// Whether it is longer than the usual episodes of its hunt.
+    #[serde(default)]
+    pub(crate) is_long: bool,
+    /// The costs that the hunt has measured.
+    #[serde(default)]
+    pub(super) weights: Weights,
+    /// The `weights` and the `time` of the earlier parts of its schedule.
+    #[serde(default)]
+    pub(super) earlier: Vec<(Weights, Option<Duration>)>,
+    /// The cost of its faults at which the hunt's time is over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) allowance: Option<Duration>,
     /// A closing episode injects these instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) missing: Option<MissingFaults>,
     pub(crate) failovers: Failovers,
     #[serde(default)]
     pub(crate) dequeues: Dequeues,
+    /// The number of rounds of reads that must suggest a loss before its faults end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) patience: Option<u32>,
     /// The number of earlier episodes that began with each leader.
     pub(super) first_leaders: BTreeMap<String, u32>,
+    #[serde(default, skip_serializing_if = "PointTable::is_empty")]
+    pub(crate) points: PointTable,
 }
 
 /// The kinds that have not happened in a hunt: at all, and to a role.
@@ -57,25 +79,36 @@ impl Episode {
             });
             return schedule;
         }
-        if let Some(time) = self.time {
-            return self.planner(shape).fill(time);
-        }
-        let first = self.part - self.part % PARTS_MAX;
+        let first = self.part.saturating_sub(self.earlier.len() as u32);
         let seed = derive_seed(self.hunt_seed, &format!("schedule {first}"));
         let mut planner = Planner::new(seed, shape.clone());
-        for part in first..=self.part {
-            let mut kinds = shape.kinds.clone();
-            // One slow reboot may take as long as all other kinds together.
-            if shape.boots_slowly && part == 0 && !kinds.iter().all(|kind| kind.reboots()) {
-                kinds.retain(|kind| !kind.reboots());
-            }
-            planner.reshape(self.planner_of(part, shape).damaged, kinds);
-            schedule = planner.fill(time);
-            if part == 0 {
-                planner.cover_partial_cuts(&mut schedule);
-            }
+        let own = (self.weights.clone(), self.time);
+        for ((weights, length), part) in self.earlier.iter().chain([&own]).zip(first..=self.part) {
+            planner.shape.weights = shape.weights.updated(weights);
+            planner.reshape(self.planner_of(part, shape).damaged, shape.kinds.clone());
+            schedule = match part {
+                0 => planner.open(time),
+                _ => planner.fill(length.unwrap_or(time)),
+            };
         }
         schedule
+    }
+
+    /// Returns `shape` with the measured costs in place of its estimates.
+    pub(crate) fn weigh(&self, shape: &Shape) -> Shape {
+        let weights = shape.weights.updated(&self.weights);
+        Shape {
+            weights,
+            ..shape.clone()
+        }
+    }
+
+    /// Returns whether faults that have had this `cost` should end. They get the workload's `time`
+    /// at least, and those of the first episode cover all kinds.
+    pub(crate) fn is_overdue(&self, cost: Duration, time: Duration, coverage: &Coverage) -> bool {
+        self.allowance
+            .is_some_and(|it| cost >= it.max(time).max(EPISODE))
+            && (self.part > 0 || coverage.faults_to_inject().is_empty())
     }
 
     /// Returns a planner for further faults, which damages the same machine as the schedule.
@@ -85,7 +118,7 @@ impl Episode {
 
     fn planner_of(&self, part: u32, shape: &Shape) -> Planner {
         let seed = derive_seed(self.hunt_seed, &format!("part {part}"));
-        Planner::new(seed, shape.clone())
+        Planner::new(seed, self.weigh(shape))
     }
 
     /// Returns the rounds of the search for a failover that become due with this part.
@@ -99,6 +132,20 @@ impl Episode {
             _ => SearchRound::earned(before, section).len(),
         };
         SearchRound::earned(before.saturating_add(time), section).split_off(taken)
+    }
+
+    /// Draws the episode's mix. Those that stand for much of the hunt have the usual operations and
+    /// load. The first also keeps the usual keys, which hide no loss.
+    pub(crate) fn mix(&self, kind: DataModel) -> Mix {
+        let seed = derive_seed(self.hunt_seed, &format!("mix {}", self.part));
+        let mut mix = Mix::draw(kind, seed);
+        if self.part == 0 || self.missing.is_some() || self.is_long {
+            (mix.factors, mix.load) = (BTreeMap::new(), Load::Normal);
+        }
+        if self.part == 0 && kind != DataModel::Stream {
+            return Mix::default();
+        }
+        mix
     }
 
     /// Returns the number by which the episodes take turns with test commands.
@@ -120,7 +167,10 @@ mod tests {
     use NemesisKind::{Corrupt, Hang, Kill, Partition};
 
     use super::*;
-    use crate::hunt::{EPISODE, Hunt};
+    use crate::{
+        faults::Target,
+        hunt::{Budget, Hunt},
+    };
 
     fn shape(kinds: &[NemesisKind]) -> Shape {
         Shape::uniform(&["a", "b", "c"].map(String::from), kinds, EPISODE / 6)
@@ -133,9 +183,41 @@ mod tests {
         for turn in 8..20 {
             let saved = serde_json::to_string(&hunt.next_episode()).unwrap();
             let episode: Episode = serde_json::from_str(&saved).unwrap();
-            assert_eq!(episode.schedule(&shape, EPISODE), whole.fill(EPISODE));
-            assert_eq!(episode.turn(), turn);
+            whole.shape.weights = episode.weights.clone();
+            let draw = if turn == 8 {
+                Planner::open
+            } else {
+                Planner::fill
+            };
+            let mut faults = draw(&mut whole, EPISODE);
+            assert_eq!(episode.schedule(&shape, EPISODE), faults);
+            assert_eq!(
+                (episode.turn(), episode.weights.is_slow(Kill)),
+                (turn, turn > 8)
+            );
+            faults.retain(|fault| fault.action.kind() == Kill);
+            hunt.add_costs(&faults, &[(0, Duration::ZERO), (faults.len(), 9 * EPISODE)]);
         }
+    }
+
+    #[test]
+    fn episodes_end_with_their_hunt_unless_they_must_cover_kinds() {
+        let (hunt, mut coverage) = (Hunt::new(1), Coverage::default());
+        *hunt.budget() = Budget::new(4 * EPISODE);
+        coverage.expect_faults(&[Kill], &[]);
+        let (first, second) = (hunt.next_episode(), hunt.next_episode());
+        hunt.close();
+        let all = [first, second, hunt.next_episode()];
+        let end = |cost, coverage: &Coverage| {
+            all.each_ref()
+                .map(|it| it.is_overdue(EPISODE * cost, EPISODE, coverage))
+        };
+        assert_eq!(end(4, &coverage), [false, true, false]);
+        coverage.count_fault(Kill, Target::One);
+        assert_eq!(
+            [3, 4].map(|it| end(it, &coverage)),
+            [[false; 3], [true, true, false]]
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod reservations;
 mod restarts;
 mod supervision;
 mod threads;
+mod tracing;
 mod versions;
 
 use std::{
@@ -56,7 +57,6 @@ pub(crate) struct FaultInjector<'r> {
     services: BTreeMap<String, Mutex<Arc<Services>>>,
     /// With the further services, and without the kinds that the running system rules out.
     pub(crate) sites: Sites,
-    boots_slowly: bool,
     /// The faults that a script had injected before.
     earlier: Vec<FaultId>,
     state: Mutex<InjectorState>,
@@ -101,7 +101,7 @@ struct InjectorState {
 impl<'r> FaultInjector<'r> {
     /// Finds the services of each machine.
     #[boxed]
-    pub(crate) async fn new(run: &'r Run, spec: &'r Spec, boots_slowly: bool) -> FaultInjector<'r> {
+    pub(crate) async fn new(run: &'r Run, spec: &'r Spec) -> FaultInjector<'r> {
         let is_involved = |site: &Site| site.is_target || site.is_server || !site.kinds.is_empty();
         let sites = Vec::from_iter(spec.sites.machines());
         let found = sites.iter().map(|site| async move {
@@ -130,7 +130,6 @@ impl<'r> FaultInjector<'r> {
                 .into_iter()
                 .map(|(name, found)| (name, Mutex::new(Arc::new(found))))
                 .collect(),
-            boots_slowly,
             earlier: run.lab.faults().iter().map(|fault| fault.id).collect(),
             state: Mutex::default(),
         }
@@ -342,12 +341,7 @@ impl<'r> FaultInjector<'r> {
     }
 
     async fn inject_each(&self, faults: Vec<Fault>) -> Result<Injection, String> {
-        let results = join_all(
-            faults
-                .iter()
-                .map(|fault| self.run.lab.inject(fault.clone())),
-        )
-        .await;
+        let results = self.run.lab.inject_together(&faults).await;
         let mut injection = Injection::default();
         for (fault, result) in faults.iter().zip(results) {
             match result {
@@ -535,6 +529,8 @@ impl<'r> FaultInjector<'r> {
         let reverted = self.revert(&self.own_faults()).await;
         let pausing = std::mem::take(&mut self.state.lock().pausing);
         self.set_thread_pauses(&pausing, ThreadPauses::Off).await;
+        // No tracer may slow the recovery.
+        join_all(self.machines.iter().map(|machine| machine.end_traces())).await;
         results.push(self.start_servers().await);
         reverted?;
         results.into_iter().collect::<Result<(), MachineError>>()?;

@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, watch};
 use super::{
     FaultInjector, Origin, Traffic,
     admission::{burst_reconfigures, first_burst},
+    aiming::{AimedTrace, Aiming, Approach},
     injector::Injection,
     operator::{Operator, Procedure},
     position::{ScheduleClock, SchedulePosition},
@@ -30,8 +31,8 @@ use super::{
 use crate::{
     branch::{self, ChangeReader, fault_point},
     faults::{
-        Action, Casting, Failovers, FaultLayer, PlannedFault, Shape, machines_needed, millis,
-        without_clients,
+        Action, Activity, Casting, Failovers, FaultLayer, PlannedFault, Shape, emulated,
+        machines_needed, millis, without_clients,
     },
     load::Load,
     pool::ScheduleProgress,
@@ -51,12 +52,14 @@ pub(crate) enum ScheduleOutcome {
 }
 
 /// A fault in force, with the machines that it hit.
-struct ActiveFault {
-    fault: PlannedFault,
-    ids: Vec<FaultId>,
-    procedure: Option<Arc<Procedure>>,
+pub(super) struct ActiveFault {
+    pub(super) fault: PlannedFault,
+    pub(super) ids: Vec<FaultId>,
+    pub(super) procedure: Option<Arc<Procedure>>,
+    /// The trace of its steps, or of the restart after it.
+    pub(super) traced: Option<Box<AimedTrace>>,
     /// Its place in the spans and in the record.
-    span: usize,
+    pub(super) span: usize,
 }
 
 /// Injects the faults of a run, and records them.
@@ -74,12 +77,17 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) later_ms: u64,
     pub(crate) failovers: Failovers,
     pub(crate) record: Record,
+    /// The input of [`Costs::add`](crate::faults::Costs::add).
+    pub(crate) cost_marks: Vec<(usize, Duration)>,
+    /// Whether the hunt's time is over, and no further burst is needed.
+    pub(crate) is_overdue: Box<dyn Fn() -> bool + Send + Sync + 'a>,
     /// The faults on the clock of the history.
     pub(crate) spans: Vec<FaultSpan>,
     /// The schedule's clock.
     pub(crate) now_ms: u64,
-    queue: VecDeque<PlannedFault>,
-    active: Vec<ActiveFault>,
+    pub(super) queue: VecDeque<PlannedFault>,
+    pub(super) active: Vec<ActiveFault>,
+    pub(super) aiming: Option<Aiming>,
     pub(super) casting: Casting<'a>,
     pub(super) created: Instant,
     pub(super) last_end: Instant,
@@ -125,10 +133,13 @@ impl<'a> Nemesis<'a> {
             later_ms: 0,
             failovers: Failovers::default(),
             record,
+            cost_marks: Vec::new(),
+            is_overdue: Box::new(|| false),
             spans: Vec::new(),
             now_ms: 0,
             queue: VecDeque::new(),
             active: Vec::new(),
+            aiming: None,
             casting: Casting::new(&machines.sites),
             created: Instant::now(),
             worked_after: 0,
@@ -166,6 +177,12 @@ impl<'a> Nemesis<'a> {
         });
     }
 
+    /// Notes that the cost of the faults so far has been paid.
+    pub(crate) fn mark_cost(&mut self) {
+        let cost = emulated().unwrap_or_else(|| self.created.elapsed());
+        self.cost_marks.push((self.record.faults.len(), cost));
+    }
+
     pub(crate) fn must_stop(&self) -> bool {
         self.traffic.must_stop(self.record.keep_going)
     }
@@ -182,15 +199,15 @@ impl<'a> Nemesis<'a> {
 
     /// Sets the next faults, whose times count from now. Clients work until `time` at least.
     pub(crate) fn set_schedule(&mut self, mut schedule: Vec<PlannedFault>, time: Duration) {
-        if let Traffic::Commands(own) = self.traffic {
+        schedule.sort_by_key(|fault| fault.at_ms);
+        self.aim_schedule(&mut schedule);
+        if let Traffic::Commands(_) = self.traffic {
             let hold = self.section.failover.unwrap_or(self.shape.every);
             without_clients(&mut schedule, hold);
-            let gated = own.gated.lock();
-            for fault in schedule.iter_mut().filter(|it| it.action.ends_server()) {
-                fault.between_commands |= fault.machines.iter().any(|name| gated.contains(name));
+            for fault in &mut schedule {
+                fault.between_commands |= self.traffic.is_gated(fault);
             }
         }
-        schedule.sort_by_key(|fault| fault.at_ms);
         (self.queue, self.time_ms) = (schedule.into(), millis(time));
         self.postpone(self.now_ms);
     }
@@ -327,15 +344,20 @@ impl<'a> Nemesis<'a> {
             }
         }
         if self.active.is_empty() {
+            if self.origin == Origin::Episode && !self.spans.is_empty() && (self.is_overdue)() {
+                self.traffic.end_early("the hunt's time was over");
+                return Ok(Some(ScheduleOutcome::Stopped));
+            }
             let is_gated = first_burst(&self.queue).any(|fault| fault.between_commands);
             match self
                 .unless_stopped(self.await_progress(endings, is_gated))
                 .await
             {
-                Some(true) => self.worked_after = self.record.faults.len(),
+                Some(true) => self.add_aimed_burst(),
                 Some(false) => return Ok(Some(ScheduleOutcome::Stalled)),
                 None => return Ok(Some(ScheduleOutcome::Stopped)),
             }
+            self.worked_after = self.record.faults.len();
         }
         let mut fault = self.cast_next();
         if !self.retarget(&mut fault) {
@@ -370,6 +392,9 @@ impl<'a> Nemesis<'a> {
             return Ok(None);
         }
         self.queue.pop_front();
+        if self.active.is_empty() {
+            self.mark_cost();
+        }
         // The remaining members may be too few for a failover.
         fault.until_failover &= !self.operator.is_changing_members();
         if fault.until_failover && fault.failover_limit_ms.is_none() {
@@ -379,8 +404,19 @@ impl<'a> Nemesis<'a> {
         if let Some(pool) = self.traffic.clients() {
             pool.sprint_into_fault().await;
         }
+        let mut traced = match self.approach(&mut fault).await {
+            Approach::Ready(traced) => traced,
+            Approach::Skipped => return Ok(None),
+            Approach::Stopped => {
+                self.queue.push_front(fault);
+                return Ok(Some(ScheduleOutcome::Stopped));
+            }
+        };
         let from = self.history_time();
-        match self.machines.inject(&fault, self.traffic).await {
+        let injection = self.machines.inject(&fault, self.traffic).await;
+        self.confirm_hit(&mut fault, &mut traced, injection.as_ref().ok())
+            .await;
+        match injection {
             Ok(Injection { ids, missed, error }) => {
                 if let Some(error) = error {
                     self.run
@@ -393,7 +429,7 @@ impl<'a> Nemesis<'a> {
                 if !counts_later && self.count(&fault, &down) && fault.until_failover {
                     *deposed = Some(self.spans.len());
                 }
-                self.began(fault, ids, from)?;
+                self.began(fault, ids, traced, from)?;
                 branch::pass(&fault_point(self.record.faults.len())).await;
                 self.await_steps().await;
             }
@@ -470,13 +506,19 @@ impl<'a> Nemesis<'a> {
         colliding.map(|active| active.fault.end_ms()).max()
     }
 
-    fn postpone(&mut self, ms: u64) {
+    pub(super) fn postpone(&mut self, ms: u64) {
         for fault in &mut self.queue {
             fault.at_ms = fault.at_ms.saturating_add(ms);
         }
     }
 
-    fn began(&mut self, fault: PlannedFault, ids: Vec<FaultId>, from: u64) -> Outcome {
+    fn began(
+        &mut self,
+        fault: PlannedFault,
+        ids: Vec<FaultId>,
+        traced: Option<Box<AimedTrace>>,
+        from: u64,
+    ) -> Outcome {
         // The writes that are in flight now are the likeliest to be lost.
         if fault.action.layer() != FaultLayer::Degradation {
             self.traffic.seal();
@@ -493,6 +535,7 @@ impl<'a> Nemesis<'a> {
             fault,
             ids,
             procedure,
+            traced,
             span,
         });
         self.publish_disturbed();
@@ -500,6 +543,9 @@ impl<'a> Nemesis<'a> {
     }
 
     async fn repeat(&mut self, place: usize) -> Outcome {
+        if self.active[place].fault.aims_during() == Some(Activity::Recovery) {
+            return self.aim_at_recovery(place).await;
+        }
         if self.active[place].fault.again.is_empty() {
             return Ok(());
         }
@@ -518,7 +564,8 @@ impl<'a> Nemesis<'a> {
     }
 
     fn end(&mut self, place: usize, endings: &EndingQueue<'_>) {
-        let active = self.active.remove(place);
+        let mut active = self.active.remove(place);
+        active.traced = None;
         if let Some(procedure) = &active.procedure {
             procedure.end();
         }
@@ -547,6 +594,9 @@ impl<'a> Nemesis<'a> {
     }
 
     fn publish_disturbed(&self) {
+        if let Some(pool) = self.traffic.clients() {
+            pool.state().throttle.note_faults(!self.active.is_empty());
+        }
         let faults = self.active.iter().map(|active| &active.fault);
         let severe = faults.filter(|fault| fault.action.layer() != FaultLayer::Degradation);
         self.traffic

@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     commands::read_catalogs,
+    faults::emulated,
     pool::{Addresses, ClientLauncher, ServerPort},
     spec::{ClientSpec, Spec},
 };
@@ -134,9 +135,9 @@ pub(super) async fn reset_sdk_seeds(run: &Run) {
     join_all(run.machines().map(|machine| machine.reset_sdk_seed())).await;
 }
 
-/// Returns whether a restart of a machine costs as much time as several other faults.
-pub(super) fn boots_slowly(spec: &Spec, first_start: Duration) -> bool {
-    spec.has_root_disk && first_start > QUICK_START
+/// Returns whether the start of the cluster suggests that reboots are expensive.
+pub(super) fn starts_slowly(spec: &Spec, first_start: Duration) -> bool {
+    spec.has_root_disk && emulated().unwrap_or(first_start) > QUICK_START
 }
 
 /// Returns the time that a restored cluster took to form. If the test has moved since, that is not

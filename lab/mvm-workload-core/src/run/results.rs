@@ -5,10 +5,10 @@ use mvm_lab_core::{
     event::milliseconds,
     scenario::{Failure, Run},
 };
-use mvm_verdict::{Conclusion, Effect, Verdict};
+use mvm_verdict::{Code, Conclusion, Effect, Evidence, Verdict};
 use serde_json::{Value as Json, json};
 
-use super::inputs;
+use super::{inputs, watch::has_harm};
 use crate::{
     checker::HistoryVerdict,
     coverage::Coverage,
@@ -19,6 +19,8 @@ use crate::{
 
 /// A replay of a run that ended early lets clients work for so much longer.
 const AFTERWARDS_MS: u64 = 3000;
+/// Clients may notice harm only some faults after its cause.
+const AIMED_HITS_SHOWN: usize = 3;
 
 /// The results of the clients or the test commands.
 pub(super) struct Summary {
@@ -47,6 +49,7 @@ pub(super) fn save(
     summary: Summary,
 ) -> Json {
     if let Source::Hunt(hunt) = &spec.request.source {
+        hunt.add_costs(&nemesis.record.faults, &nemesis.cost_marks);
         hunt.add(run.folder.path(), &coverage, nemesis.failovers);
     }
     let mut record = nemesis.record;
@@ -54,6 +57,7 @@ pub(super) fn save(
     if summary.history.is_none() || !record.exits.is_empty() {
         run.attach("exits", json!(record.exits));
     }
+    name_aimed_hits(run, &record);
     write(run, record);
     if let Some((mut history, mut findings)) = summary.history {
         add_conclusion(&mut history, &mut findings, &run.conclusion());
@@ -66,6 +70,24 @@ pub(super) fn save(
         }
     }
     summary.counts
+}
+
+/// Adds the last aimed faults before the harm to the verdict.
+fn name_aimed_hits(run: &Run, record: &Record) {
+    let conclusion = run.conclusion();
+    let Some(harm) = conclusion.decisive().filter(|_| has_harm(run)) else {
+        return;
+    };
+    let faults = record.faults.iter().zip(&record.spans_ms);
+    let earlier = faults.filter(|(_, span)| harm.evidence.at_ms.is_none_or(|ms| span[0] <= ms));
+    let hits = earlier.filter_map(|(fault, span)| {
+        let (machine, hit) = (fault.traced_machine(), fault.aimed_hit()?);
+        let text = format!("{machine} at {:.1} s: {hit}", span[0] as f64 / 1000.0);
+        Some(Evidence::new(Code::Note, text).about(hit).at(span[0]))
+    });
+    hits.rev()
+        .take(AIMED_HITS_SHOWN)
+        .for_each(|hit| run.report(hit));
 }
 
 /// Saves a property that was violated during the set-up, for `replay`.

@@ -115,9 +115,8 @@ impl<'a> Episodes<'a> {
         }
     }
 
-    /// Returns the directory of the worst episode, with the verdict of the whole hunt. Episodes
-    /// that have begun run to their end. `allowed` counts from the first fault, and `save` gets the
-    /// result after each episode.
+    /// Returns the directory of the worst episode, with the verdict of the whole hunt. `allowed`
+    /// counts from the first fault, and `save` gets the result after each episode.
     pub(super) async fn run(
         &self,
         allowed: Duration,
@@ -176,6 +175,17 @@ impl<'a> Episodes<'a> {
             Some(error) => tracing::warn!("{error}"),
             None => {}
         }
+        if let Some(at) = self.first_fault.get() {
+            let later = hunt.budget().start.map(|it| it.as_secs_f64());
+            let later = later.map_or(String::new(), |it| {
+                format!("; in later episodes, {it:.1} s or more")
+            });
+            let line = format!(
+                "time to the first fault: {:.1} s{later}\n",
+                (*at - began).as_secs_f64()
+            );
+            run::print_text(self.suite.arguments.json, &line)?;
+        }
         self.conclude(&result)
     }
 
@@ -207,7 +217,10 @@ impl<'a> Episodes<'a> {
         options
             .listeners
             .push(note_first_fault(Arc::clone(&self.first_fault)));
-        let faults_took = Arc::default();
+        let (own_first_fault, faults_took) = (Arc::default(), Arc::default());
+        options
+            .listeners
+            .push(note_first_fault(Arc::clone(&own_first_fault)));
         options
             .listeners
             .push(time_faults(Arc::clone(&faults_took)));
@@ -220,6 +233,10 @@ impl<'a> Episodes<'a> {
             let report = test.run(options).await?;
             (report.conclusion.is_spoiled(), report)
         };
+        if let Some(at) = own_first_fault.get().filter(|_| number > self.jobs as u64) {
+            let start = &mut setup.hunt.budget().start;
+            *start = Some(start.unwrap_or(Duration::MAX).min(*at - began));
+        }
         if self.varies_lengths()
             && let (Some(took), Ok(record)) = (faults_took.get(), Record::read(&report.folder))
         {

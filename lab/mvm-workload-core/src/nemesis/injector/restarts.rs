@@ -7,7 +7,10 @@ use mvm_clock::{Instant, sleep, timeout};
 use mvm_lab_core::{fault::FaultId, scenario::Outcome};
 
 use super::FaultInjector;
-use crate::{faults::PlannedFault, nemesis::Traffic};
+use crate::{
+    faults::{Activity, PlannedFault},
+    nemesis::Traffic,
+};
 
 /// A server that takes longer to listen, and longer than twice any before it, may be waiting for
 /// its peers.
@@ -41,7 +44,9 @@ impl FaultInjector<'_> {
     pub(crate) async fn await_server(&self, fault: &PlannedFault, machine: &str) {
         let began = Instant::now();
         let ports = self.services(machine).ports_after(fault);
-        if fault.action.ends_server() && self.await_ports(machine, &ports).await {
+        let is_traced =
+            fault.aims_during() == Some(Activity::Recovery) && fault.aimed_hit().is_none();
+        if fault.action.ends_server() && self.await_ports(machine, &ports).await && !is_traced {
             let mut state = self.state.lock();
             state.restarts[usize::from(fault.action.reboots())] = Some(began.elapsed());
             state.longest_restart = state.longest_restart.max(began.elapsed());
@@ -126,12 +131,13 @@ impl FaultInjector<'_> {
         mut ids: Vec<FaultId>,
         traffic: Traffic<'_>,
     ) -> Outcome<Vec<FaultId>> {
-        let reboots = fault.action.reboots();
-        // Data and other faults change the time of a restart, so it is measured now, unless that is
-        // slow and it is known.
-        let is_known = self.state.lock().restarts[usize::from(reboots)].is_some();
-        if !(reboots && self.boots_slowly && is_known) {
+        // Data and other faults change the time of a restart, so it is measured now. A single hit
+        // is not worth that, if a kill has shown the time.
+        let measures = fault.again.len() > 1 || self.state.lock().restarts[0].is_none();
+        let reboots = measures && fault.action.reboots();
+        if measures {
             self.end(fault, &ids).await?;
+            self.await_processes(fault).await;
             join_all(
                 fault
                     .machines
@@ -152,6 +158,7 @@ impl FaultInjector<'_> {
         for share in shares {
             sleep(REPEAT_DOWNTIME).await;
             self.end(fault, &ids).await?;
+            self.await_processes(fault).await;
             sleep(Duration::try_from_secs_f64(restart.as_secs_f64() * share).unwrap_or_default())
                 .await;
             ids = self.inject_again(fault, traffic, restart).await;
@@ -161,6 +168,23 @@ impl FaultInjector<'_> {
         }
         fault.again = hits;
         Ok(ids)
+    }
+
+    /// Waits until a rebooted machine has started its server, which systemd does last.
+    pub(crate) async fn await_processes(&self, fault: &PlannedFault) {
+        let machines = fault.machines.iter().filter(|_| fault.action.reboots());
+        let started = machines.map(|name| async move {
+            while let Some(server) = self.server(name)
+                && self.run.machine(name).lacks_unit_process(&server).await
+            {
+                sleep(4 * REPEAT_DOWNTIME).await;
+            }
+        });
+        let _ = timeout(
+            LISTEN_TIMEOUT.max(self.longest_restart()),
+            join_all(started),
+        )
+        .await;
     }
 
     /// A kill finds no process if it comes too early in a restart, so this keeps trying for

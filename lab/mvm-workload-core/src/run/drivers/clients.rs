@@ -20,7 +20,7 @@ use crate::{
     process::ClientProcess,
     run::{
         check::{self, Ending},
-        cluster::{self, RunningCluster},
+        cluster::RunningCluster,
         errors,
         fault_phase::FaultPhase,
         final_reads::{self, Recovered},
@@ -88,7 +88,7 @@ async fn set_up<'a>(
 ) -> Outcome<(ClientLauncher<'a>, ClientProcess, FaultInjector<'a>)> {
     let spec = &cluster.spec;
     let launcher = ClientLauncher::for_run(spec, cluster.addresses.clone(), run);
-    let finding = FaultInjector::new(run, spec, cluster::boots_slowly(spec, cluster.first_start));
+    let finding = FaultInjector::new(run, spec);
     let (observer, machines) = join(launcher.set_up(spec.section.setup), finding).await;
     let observer = match observer {
         Ok(observer) => observer,
