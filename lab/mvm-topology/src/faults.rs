@@ -32,6 +32,9 @@ pub struct FaultSection {
     pub exempt: BTreeMap<String, Vec<Exemption>>,
     /// The longest wait for the system's reaction to a fault, if the topology sets it.
     pub failover: Option<Duration>,
+    /// Whether kills and power losses are aimed at file calls, if the topology sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aim: Option<bool>,
     /// The named operations, and the steps of member changes.
     pub declared: DeclaredFaults,
 }
@@ -46,6 +49,7 @@ impl Default for FaultSection {
             only: BTreeMap::new(),
             exempt: BTreeMap::new(),
             failover: None,
+            aim: None,
             declared: DeclaredFaults::default(),
         }
     }

@@ -2,6 +2,7 @@
 //! the kinds that never happened.
 
 mod losses;
+mod points;
 mod shared_data;
 mod system;
 
@@ -13,6 +14,7 @@ use mvm_text::listed;
 use mvm_verdict::{Code, Evidence};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::points::PointTable;
 use self::{
     losses::LossCoverage,
     shared_data::{StorageHit, tests_storage},
@@ -36,6 +38,8 @@ pub struct Coverage {
     pub(crate) system: SystemCoverage,
     #[serde(default, skip_serializing_if = "LossCoverage::is_empty")]
     pub(crate) losses: LossCoverage,
+    #[serde(default, skip_serializing_if = "PointTable::is_empty")]
+    pub(crate) points: PointTable,
     #[serde(skip)]
     storage_hits: Vec<StorageHit>,
     /// The reason why a required kind tested nothing, although it happened.
@@ -173,6 +177,7 @@ impl Coverage {
         self.expect_faults(&[], &other.left_out);
         self.system.add(other.system.clone());
         self.losses.add(&other.losses);
+        self.points.add(&other.points);
         self.thread_pause_is_optional |= other.thread_pause_is_optional;
         add_counts(&mut self.opening_faults, other.opening_faults.clone());
         self.untested = self.untested.take().or(other.untested.clone());
@@ -201,6 +206,11 @@ impl Coverage {
             );
         }
         gaps
+    }
+
+    /// Returns a remark about the roles whose traces showed no file call.
+    pub fn aiming_remark(&self) -> Option<Evidence> {
+        self.points.remark()
     }
 
     pub(crate) fn fault_gaps(&self) -> Vec<Evidence> {
@@ -362,6 +372,7 @@ fn row(
 impl fmt::Display for Coverage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_faults(out)?;
+        self.points.fmt(out)?;
         for (kind, count) in &self.opening_faults {
             writeln!(out, "faults to change the first leader: {kind} ({count})")?;
         }

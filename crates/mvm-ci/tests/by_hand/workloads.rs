@@ -1,5 +1,6 @@
 //! Every way in which a workload ends, on real machines. The system under test is in the clients, so that each test decides what it does.
 
+mod aiming;
 mod endurance;
 mod hints;
 mod incidents;

@@ -166,6 +166,7 @@ pub(super) struct WorkloadExtras {
     only: BTreeMap<String, FaultChoice>,
     exempt: BTreeMap<String, Vec<internal::Exemption>>,
     failover: Option<Duration>,
+    aim: Option<bool>,
     declared: internal::DeclaredFaults,
     properties: internal::Rules,
     verdict: internal::VerdictSection,
@@ -185,6 +186,7 @@ impl WorkloadExtras {
             only: topology.faults.only.clone(),
             exempt: topology.faults.exempt.clone(),
             failover: topology.faults.failover,
+            aim: topology.faults.aim,
             declared: topology.faults.declared.clone(),
             properties: topology.properties.clone(),
             verdict: topology.verdict.clone(),
@@ -238,6 +240,7 @@ impl WorkloadExtras {
         topology.faults.only = self.only;
         topology.faults.exempt = self.exempt;
         topology.faults.failover = self.failover;
+        topology.faults.aim = self.aim;
         topology.faults.declared = self.declared;
         topology.properties = self.properties;
         topology.verdict = self.verdict;

@@ -69,6 +69,7 @@ impl HuntResult {
                 |gap: &Evidence| self.policy.is_some() || gap.code != Code::MissingOperation;
             own.extend(self.coverage.gaps().into_iter().filter(applies));
             own.extend(self.missed_roles(&policy));
+            own.extend(self.coverage.aiming_remark());
             own.extend(unreached(&self.properties, &policy));
         } else {
             // The part that is lacking might have closed any gap, so only remarks remain.

@@ -67,6 +67,8 @@ pub(crate) struct FaultTable {
     #[serde(deserialize_with = "interval")]
     #[schemars(with = "Option<String>")]
     failover: Option<Duration>,
+    /// Whether half of the kills and power losses wait for a file call. Default: with 15s of faults or more.
+    aim: Option<bool>,
     /// Operations that kinds can name.
     #[schemars(with = "BTreeMap<String, Operation>")]
     operations: BTreeMap<OperationName, Operation>,
@@ -144,6 +146,7 @@ impl From<&FaultTable> for FaultSection {
                 .collect(),
             exempt: table.exempt.clone(),
             failover: table.failover,
+            aim: table.aim,
             declared: DeclaredFaults {
                 operations: table.operations.clone(),
                 members: table.members.clone().unwrap_or_default(),

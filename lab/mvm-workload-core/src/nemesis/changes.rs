@@ -12,7 +12,7 @@ use mvm_verdict::{Code, Scope};
 use super::Nemesis;
 use crate::{
     branch::FaultChange,
-    faults::{Casting, PlannedFault, Planner, Shape, millis},
+    faults::{AimPlanner, Casting, PlannedFault, Planner, Shape, millis},
 };
 
 /// The origin of a run's faults, which decides how much coverage it needs to pass.
@@ -35,6 +35,9 @@ impl Nemesis<'_> {
             let (schedule, time_ms, expected) = match change {
                 FaultChange::Episode(_) => continue,
                 FaultChange::Redraw { seed, time } => {
+                    if let Some(aiming) = &mut self.aiming {
+                        aiming.planner = AimPlanner::new(seed);
+                    }
                     let left_ms = self.end_ms() - self.now_ms + self.later_ms;
                     let time = time.unwrap_or(Duration::from_millis(left_ms));
                     let planner = Planner::new(seed, self.remaining_shape());
@@ -46,6 +49,7 @@ impl Nemesis<'_> {
                     time_ms,
                 } => {
                     self.check_replacement(&faults)?;
+                    self.aiming = None;
                     for fault in &mut faults {
                         fault.at_ms = fault.at_ms.saturating_sub(self.now_ms);
                     }

@@ -2,6 +2,7 @@
 //! it to the lab. `operator` runs the steps of operations and member changes beside them.
 
 mod admission;
+mod aiming;
 mod changes;
 mod injector;
 mod operator;

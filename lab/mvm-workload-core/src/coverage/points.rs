@@ -1,0 +1,262 @@
+//! The file points that traces have seen, the faults that were aimed at each, and the choice of the
+//! next one. The tables of episodes and shards add up.
+
+use std::{collections::BTreeMap, fmt};
+
+use fastrand::Rng;
+use mvm_lab_core::{
+    fault::NemesisKind,
+    machine::{FilePoint, TraceTarget},
+};
+use mvm_text::{counted, listed};
+use mvm_verdict::{Code, Evidence};
+use serde::{Deserialize, Serialize};
+
+use super::system::add_counts;
+use crate::faults::{AIMED_KINDS, Activity};
+
+/// The limit for one role and activity, so that a round over all points stays short.
+const POINTS_MAX: usize = 64;
+/// The ending of a point that stands for all files below a directory.
+const MERGED: &str = "/**";
+const MISSED_SHOWN: usize = 3;
+
+/// The points of each role and activity that was traced.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PointTable(Vec<PointSet>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PointSet {
+    role: String,
+    during: Activity,
+    points: Vec<PointCount>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct PointCount {
+    point: FilePoint,
+    /// The most calls in one trace.
+    calls: u64,
+    tries: BTreeMap<NemesisKind, u64>,
+    hits: BTreeMap<NemesisKind, u64>,
+}
+
+impl PointCount {
+    fn new(point: FilePoint, calls: u64) -> PointCount {
+        let (tries, hits) = Default::default();
+        PointCount {
+            point,
+            calls,
+            tries,
+            hits,
+        }
+    }
+
+    fn covers(&self, other: &FilePoint) -> bool {
+        let directory = self.point.file.strip_suffix(MERGED);
+        let rest = directory.and_then(|directory| other.file.strip_prefix(directory));
+        self.point == *other
+            || self.point.call == other.call && rest.is_some_and(|rest| rest.starts_with('/'))
+    }
+
+    fn add(&mut self, other: PointCount) {
+        self.calls = self.calls.max(other.calls);
+        add_counts(&mut self.tries, other.tries);
+        add_counts(&mut self.hits, other.hits);
+    }
+}
+
+impl PointSet {
+    pub(crate) fn learn(&mut self, seen: Vec<(FilePoint, u64)>) {
+        for (point, calls) in seen {
+            self.insert(PointCount::new(point, calls));
+        }
+    }
+
+    pub(crate) fn count_try(&mut self, point: FilePoint, kind: NemesisKind, is_hit: bool) {
+        let mut count = PointCount::new(point, 1);
+        count.tries.insert(kind, 1);
+        count.hits.extend(is_hit.then_some((kind, 1)));
+        self.insert(count);
+    }
+
+    pub(crate) fn has_untried(&self) -> bool {
+        self.points.iter().any(|count| count.tries.is_empty())
+    }
+
+    /// Takes the least tried point, and of those the rarest. Its tries go through the first call,
+    /// the last one and a random one.
+    pub(crate) fn choose(&self, kind: NemesisKind, random: &mut Rng) -> Option<TraceTarget> {
+        let tries = |count: &PointCount| count.tries.get(&kind).copied().unwrap_or(0);
+        let points = self.points.iter();
+        let count =
+            points.min_by_key(|it| (tries(it), it.tries.len(), it.calls, random.u32(..)))?;
+        // Normal work has no last call, and seldom reaches its highest count again.
+        let last = (count.calls >> u8::from(self.during == Activity::Work)).max(1);
+        Some(TraceTarget {
+            point: count.point.clone(),
+            is_glob: count.point.file.ends_with(MERGED),
+            occurrence: [1, last, random.u64(1..=last)][(tries(count) % 3) as usize],
+            // The other threads may acknowledge a write meanwhile, or repair the files.
+            hold_ms: u64::from(random.bool()) << random.u32(0..10),
+        })
+    }
+
+    fn insert(&mut self, mut new: PointCount) {
+        if let Some(known) = self.points.iter_mut().find(|it| it.covers(&new.point)) {
+            return known.add(new);
+        }
+        while let Some(place) = self.points.iter().position(|it| new.covers(&it.point)) {
+            new.add(self.points.remove(place));
+        }
+        self.points.push(new);
+        if self.points.len() > POINTS_MAX
+            && let Some(merged) = (1..POINTS_MAX).find_map(|levels| self.fullest_directory(levels))
+        {
+            self.insert(PointCount::new(merged, 0));
+        }
+    }
+
+    /// Returns the merged point, so many `levels` above the files, that replaces the most points.
+    fn fullest_directory(&self, levels: usize) -> Option<FilePoint> {
+        let mut sizes = BTreeMap::<_, usize>::new();
+        for PointCount { point, .. } in &self.points {
+            let directory = point.file.rsplitn(levels + 1, '/').last()?;
+            *sizes.entry((point.call, directory)).or_default() += 1;
+        }
+        let ((call, directory), size) = sizes.into_iter().max_by_key(|(_, size)| *size)?;
+        let file = format!("{directory}{MERGED}");
+        (size > 1).then_some(FilePoint { call, file })
+    }
+}
+
+impl PointTable {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn has_points(&self) -> bool {
+        self.0.iter().any(|set| !set.points.is_empty())
+    }
+
+    pub(crate) fn get(&self, role: &str, during: Activity) -> Option<&PointSet> {
+        self.0
+            .iter()
+            .find(|it| it.role == role && it.during == during)
+    }
+
+    pub(crate) fn entry(&mut self, role: &str, during: Activity) -> &mut PointSet {
+        let place = self
+            .0
+            .iter()
+            .position(|it| it.role == role && it.during == during);
+        let place = place.unwrap_or_else(|| {
+            let (role, points) = (role.to_owned(), Vec::new());
+            self.0.push(PointSet {
+                role,
+                during,
+                points,
+            });
+            self.0.len() - 1
+        });
+        &mut self.0[place]
+    }
+
+    pub(crate) fn add(&mut self, other: &PointTable) {
+        for set in &other.0 {
+            let own = self.entry(&set.role, set.during);
+            set.points.iter().for_each(|it| own.insert(it.clone()));
+        }
+    }
+
+    pub(super) fn remark(&self) -> Option<Evidence> {
+        let mut roles = BTreeMap::<_, usize>::new();
+        for set in &self.0 {
+            *roles.entry(&set.role).or_default() += set.points.len();
+        }
+        roles.retain(|_, points| *points == 0);
+        let names = listed(roles.keys());
+        let text = format!("no fault was aimed at {names}, because no file call was seen there");
+        (!roles.is_empty()).then(|| Evidence::new(Code::Note, text).about("file points"))
+    }
+}
+
+impl fmt::Display for PointTable {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = self
+            .0
+            .iter()
+            .flat_map(|set| set.points.iter().map(move |it| (set, it)));
+        let seen = counted(all.clone().count(), "file point", "file points");
+        for kind in AIMED_KINDS {
+            let hits = all
+                .clone()
+                .filter_map(|(_, it)| it.hits.get(&kind).copied());
+            if let points @ 1.. = hits.clone().count() {
+                let faults = counted(
+                    hits.fold(0, u64::saturating_add),
+                    "aimed fault",
+                    "aimed faults",
+                );
+                writeln!(out, "{kind} hit {points} of {seen} seen, in {faults}")?;
+            }
+        }
+        let missed = all.filter(|(_, it)| it.hits.is_empty());
+        let count = missed.clone().count();
+        if count > 0 {
+            writeln!(out, "no fault hit {count} of {seen} seen, such as:")?;
+        }
+        missed.take(MISSED_SHOWN).try_for_each(|(set, it)| {
+            let line = format!("{}: {}, during {}", set.role, it.point, set.during);
+            writeln!(out, "  {}", line.replace(char::is_control, " "))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mvm_lab_core::{fault::NemesisKind::Kill, machine::FileCall};
+
+    use super::*;
+    use crate::{coverage::Coverage, faults::Activity::Recovery};
+
+    fn write(file: &str, calls: u64) -> (FilePoint, u64) {
+        let (call, file) = (FileCall::Write, file.to_owned());
+        (FilePoint { call, file }, calls)
+    }
+
+    #[test]
+    fn episodes_go_round_the_points_and_only_hits_count() {
+        let (mut hunt, mut random) = (Coverage::default(), Rng::with_seed(1));
+        hunt.points.entry("db", Recovery);
+        assert!(hunt.aiming_remark().is_some());
+        let seen = vec![write("/log", 9), write("/meta", 2)];
+        hunt.points.entry("db", Recovery).learn(seen);
+        for expected in [("/meta", 1), ("/log", 1), ("/meta", 2), ("/log", 9)] {
+            let target = hunt.points.0[0].choose(Kill, &mut random).unwrap();
+            assert_eq!((target.point.file.as_str(), target.occurrence), expected);
+            let mut episode = Coverage::default();
+            let set = episode.points.entry("db", Recovery);
+            set.count_try(target.point, Kill, expected.0 == "/log");
+            hunt.add(&serde_json::from_value(serde_json::json!(episode)).unwrap());
+        }
+        assert_eq!(hunt.aiming_remark(), None);
+        assert_eq!(
+            hunt.points.to_string(),
+            "kill hit 1 of 2 file points seen, in 2 aimed faults\n\
+             no fault hit 1 of 2 file points seen, such as:\n  db: write /meta, during recovery\n"
+        );
+    }
+
+    #[test]
+    fn too_many_names_are_merged_within_their_directory() {
+        let mut table = PointTable::default();
+        let set = table.entry("db", Recovery);
+        set.learn(vec![write("/d/keys.sum", 1)]);
+        set.learn(Vec::from_iter(
+            (0..99).map(|key| write(&format!("/d/keys/{key}/v"), 1)),
+        ));
+        let files = Vec::from_iter(set.points.iter().map(|it| &it.point.file));
+        assert_eq!(files, ["/d/keys.sum", "/d/keys/**"]);
+    }
+}

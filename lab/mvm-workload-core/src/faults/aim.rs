@@ -1,0 +1,216 @@
+//! The faults of a schedule that wait for a file call of their server. The call is chosen only when
+//! the fault is due, from all that `coverage::PointTable` has learned by then.
+
+use std::{collections::BTreeMap, fmt};
+
+use fastrand::Rng;
+use mvm_lab_core::{fault::NemesisKind, machine::TraceTarget};
+use mvm_topology::OperationName;
+use serde::{Deserialize, Serialize};
+
+use super::{Action, FaultLayer, PlannedFault, Shape, Sites, Target};
+
+/// The kinds that can be aimed, the cheaper one first.
+pub(crate) const AIMED_KINDS: [NemesisKind; 2] = [NemesisKind::Kill, NemesisKind::Power];
+/// The duration of a burst that only serves an aimed fault.
+const BRIEF_MS: u64 = 100;
+
+/// The file call for which a kill or a power loss waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Aim {
+    pub(crate) during: Activity,
+    /// Without one, the trace only learns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) target: Option<TraceTarget>,
+    /// The path of the file, if the fault came while the server was held at the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) hit: Option<String>,
+}
+
+/// The work of a server while it is traced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Activity {
+    Work,
+    /// The restart at the fault's end, during which the fault comes again.
+    Recovery,
+    /// The operation just before the fault in the schedule.
+    Operation(OperationName),
+}
+
+impl fmt::Display for Activity {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match *self {
+            Activity::Work => "normal work",
+            Activity::Recovery => "recovery",
+            Activity::Operation(name) => NemesisKind::Operation(name).name(),
+        })
+    }
+}
+
+impl PlannedFault {
+    pub(crate) fn aims_during(&self) -> Option<Activity> {
+        Some(self.aim.as_ref()?.during)
+    }
+
+    /// Returns a clause such as `killed before rename /data/meta.sum, during update`.
+    pub(crate) fn aimed_hit(&self) -> Option<String> {
+        let aim = self.aim.as_ref()?;
+        let (call, file) = (aim.target.as_ref()?.point.call, aim.hit.as_ref()?);
+        let verb = match self.action {
+            Action::Kill => "killed",
+            _ => "lost power",
+        };
+        let text = format!("{verb} before {call} {file}, during {}", aim.during);
+        Some(text.replace(char::is_control, " "))
+    }
+
+    /// Returns the one machine whose server is traced.
+    pub(crate) fn traced_machine(&self) -> &String {
+        let leader = self.leader.as_ref().filter(|_| self.hits_leader());
+        leader.unwrap_or(&self.machines[0])
+    }
+
+    fn aim_during(&mut self, during: Activity) {
+        let (target, hit) = (None, None);
+        self.aim = Some(Aim {
+            during,
+            target,
+            hit,
+        });
+    }
+
+    /// Adds the other machines of its role, which would repair a single victim.
+    fn widen(&mut self, sites: &Sites) {
+        let role = sites.machine(&self.machines[0]).map(|site| &site.role);
+        let members = sites
+            .machines()
+            .filter(|it| Some(&it.role) == role && !it.is_spare);
+        let wide = PlannedFault {
+            machines: members.map(|site| site.machine.clone()).collect(),
+            target: Target::All,
+            ..self.clone()
+        };
+        let has_all = self.machines.iter().all(|it| wide.machines.contains(it));
+        if has_all && wide.machines.len() > self.machines.len() && sites.allow(&wide) {
+            *self = wide;
+        }
+    }
+}
+
+/// Decides which faults of a run are aimed.
+pub(crate) struct AimPlanner {
+    pub(crate) random: Rng,
+    /// Whether the last fault of each kind was aimed.
+    turns: BTreeMap<NemesisKind, bool>,
+}
+
+impl AimPlanner {
+    pub(crate) fn new(seed: u64) -> AimPlanner {
+        AimPlanner {
+            random: Rng::with_seed(mvm_clock::derive_seed(seed, "aims")),
+            turns: BTreeMap::new(),
+        }
+    }
+
+    /// Aims every second kill and power loss of a sorted schedule that `is_traceable`.
+    pub(crate) fn mark(
+        &mut self,
+        schedule: &mut [PlannedFault],
+        shape: &Shape,
+        is_traceable: impl Fn(&PlannedFault) -> bool,
+    ) {
+        let mut busy_until_ms = None;
+        for fault in schedule {
+            // It is timed for an election or an operation, which a wait would let pass.
+            let is_timed = Some(fault.at_ms) <= busy_until_ms;
+            if fault.action.layer() != FaultLayer::Degradation || fault.action.has_steps() {
+                busy_until_ms = busy_until_ms.max(Some(fault.end_ms()));
+            }
+            let (kind, is_probe) = (fault.action.kind(), fault.failover_limit_ms.is_some());
+            let boots_slowly = kind.reboots() && shape.weights.is_slow(NemesisKind::Power);
+            let is_unfit = is_probe || is_timed && boots_slowly;
+            if !AIMED_KINDS.contains(&kind) || is_unfit || !is_traceable(fault) {
+                continue;
+            }
+            let is_aimed = self.turns.entry(kind).or_insert(self.random.bool());
+            *is_aimed = !*is_aimed;
+            if !*is_aimed {
+                continue;
+            }
+            let repeats = !std::mem::take(&mut fault.again).is_empty();
+            if is_timed || repeats || !boots_slowly && self.random.u32(0..6) == 0 {
+                fault.aim_during(Activity::Recovery);
+            } else {
+                fault.aim_during(Activity::Work);
+            }
+            if !is_timed && !fault.until_failover && self.random.bool() {
+                fault.widen(&shape.sites);
+            }
+        }
+    }
+
+    /// Returns a copy of a named operation at time 0, and a fault of `kind` that is aimed into it.
+    pub(crate) fn burst(
+        &mut self,
+        operation: &PlannedFault,
+        kind: NemesisKind,
+        shape: &Shape,
+    ) -> Option<[PlannedFault; 2]> {
+        let Action::Operation { name } = operation.action else {
+            return None;
+        };
+        let brief = |action| PlannedFault {
+            lasts_ms: BRIEF_MS,
+            leader: operation.leader.clone(),
+            ..PlannedFault::new(action, operation.target, operation.machines.clone())
+        };
+        let mut fault = brief(Action::taking_out(kind));
+        fault.aim_during(Activity::Operation(name));
+        if self.random.bool() {
+            fault.widen(&shape.sites);
+        }
+        let is_allowed = shape.kinds.contains(&kind) && shape.sites.allow(&fault);
+        (is_allowed && !shape.declared.is_outage(operation.action.kind()))
+            .then(|| [brief(operation.action.clone()), fault])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use NemesisKind::{Crash, Kill, Power};
+
+    use super::*;
+    use crate::faults::Planner;
+
+    #[test]
+    fn half_of_the_kills_and_power_losses_are_aimed_within_the_limits() {
+        let (names, every) = (["a", "b", "c"].map(String::from), Duration::from_secs(5));
+        let mut shape = Shape::uniform(&names, &[Kill, Power, Crash], every);
+        shape.sites.0[2].kinds = vec![Power, Crash];
+        let drawn = Planner::new(1, shape.clone()).fill(every * 200);
+        let (mut planner, mut schedule) = (AimPlanner::new(1), drawn.clone());
+        planner.mark(&mut schedule, &shape, |_| false);
+        assert_eq!(schedule, drawn);
+        planner.mark(&mut schedule, &shape, |_| true);
+        for (kind, halves) in [(Kill, 1), (Power, 1), (Crash, 0)] {
+            let all = schedule.iter().filter(|it| it.action.kind() == kind);
+            let aimed = all.clone().filter(|it| it.aim.is_some()).count();
+            assert!((2 * aimed).abs_diff(halves * all.count()) <= 1, "{kind}");
+        }
+        assert!(schedule.iter().all(|it| shape.sites.allow(it)));
+        assert!(
+            schedule
+                .iter()
+                .zip(&drawn)
+                .any(|(new, old)| new.machines != old.machines)
+        );
+
+        let name = serde_json::from_str("\"purge\"").unwrap();
+        let purge = PlannedFault::new(Action::Operation { name }, Target::One, names[2..].into());
+        let bursts = AIMED_KINDS.map(|kind| planner.burst(&purge, kind, &shape).is_some());
+        assert_eq!(bursts, [false, true]);
+    }
+}

@@ -1,0 +1,399 @@
+//! Holds a server at a file call until its kill or power loss, while the schedule's clock stops.
+//!
+//! A fault of the schedule that misses its call happens all the same, as a timed one. Operations
+//! get bursts of their own, whose misses cost no restart. Only the injection announces a kill, so a
+//! crash after a miss has no excuse.
+
+use std::{pin::pin, time::Duration};
+
+use async_recursion::async_recursion as boxed;
+use mvm_clock::{Instant, sleep, timeout};
+use mvm_lab_core::{
+    fault::NemesisKind,
+    machine::{Trace, TraceFrom, TraceTarget},
+    scenario::Outcome,
+};
+use mvm_verdict::{Code, Evidence};
+
+use super::{
+    Nemesis, Origin, admission::first_burst, injector::Injection, position::ScheduleClock,
+};
+use crate::{
+    coverage::PointTable,
+    faults::{AIMED_KINDS, Action, Activity, Aim, AimPlanner, PlannedFault, Site, millis},
+    hunt::Episode,
+};
+
+/// A run or hunt with less time for faults would spend it on learning.
+const TIME_MIN: Duration = Duration::from_secs(15);
+/// The length of a trace of normal work.
+const WINDOW: Duration = Duration::from_secs(2);
+/// A replay waits so many times longer, because its call is known to matter.
+const REPLAY_PATIENCE: u32 = 4;
+/// The time between an added burst and the next one.
+const GAP_MS: u64 = 100;
+
+/// The state of a run that chooses its aims. A replay has them in its schedule.
+pub(super) struct Aiming {
+    pub(super) planner: AimPlanner,
+    /// The points of earlier episodes. Those of this run are in its coverage.
+    inherited: PointTable,
+    /// The number of bursts that may still be added.
+    bursts_left: u64,
+}
+
+/// The trace for one fault. Dropping it detaches.
+pub(super) struct AimedTrace {
+    trace: Trace,
+    machine: String,
+    /// It has a hit once the server is held.
+    aim: Aim,
+}
+
+/// The result of the wait before a fault.
+pub(super) enum Approach {
+    Ready(Option<Box<AimedTrace>>),
+    Skipped,
+    Stopped,
+}
+
+impl Nemesis<'_> {
+    /// Has the following schedules aimed, which are drawn for `time`.
+    pub(crate) fn begin_aiming(&mut self, episode: Option<&Episode>, time: Duration) {
+        let so_far = time.saturating_mul(episode.map_or(1, |it| it.part.saturating_add(1)));
+        let aims = self.section.aim.unwrap_or(so_far >= TIME_MIN);
+        self.aiming = (aims && self.origin != Origin::Replay).then(|| Aiming {
+            planner: AimPlanner::new(episode.map_or(self.record.seed, Episode::turn)),
+            inherited: episode.map(|it| it.points.clone()).unwrap_or_default(),
+            bursts_left: 2 * millis(time).div_ceil(millis(self.shape.every).max(1)),
+        });
+    }
+
+    /// Aims faults of a drawn schedule. A recorded one keeps only the aims that hit.
+    pub(super) fn aim_schedule(&mut self, schedule: &mut [PlannedFault]) {
+        for fault in &mut *schedule {
+            let can_aim = AIMED_KINDS.contains(&fault.action.kind());
+            fault
+                .aim
+                .take_if(|aim| aim.hit.take().is_none() || !can_aim);
+        }
+        if let Some(aiming) = &mut self.aiming {
+            aiming.planner.mark(schedule, &self.shape, |fault| {
+                let process = self.machines.traceable(fault, fault.traced_machine());
+                process.is_some() && !self.traffic.is_gated(fault)
+            });
+        }
+    }
+
+    /// Repeats the last operation with an aimed fault: always while it has untried points, because
+    /// a run has too few operations to go round them, and sometimes afterwards. Its first run is
+    /// untraced, so that a crash in it counts.
+    pub(super) fn add_aimed_burst(&mut self) {
+        if let Some(burst) = self.draw_aimed_burst() {
+            self.postpone(burst[0].lasts_ms + GAP_MS);
+            for mut fault in burst.into_iter().rev() {
+                fault.at_ms = self.now_ms;
+                self.queue.push_front(fault);
+            }
+        }
+    }
+
+    fn draw_aimed_burst(&mut self) -> Option<[PlannedFault; 2]> {
+        let is_added = |it: &PlannedFault| matches!(it.aims_during(), Some(Activity::Operation(_)));
+        if !self.operator.is_idle() || first_burst(&self.queue).any(is_added) {
+            return None;
+        }
+        let last = self
+            .record
+            .faults
+            .iter()
+            .rposition(|it| it.action.has_steps())?;
+        let operation = &self.record.faults[last];
+        let (machine, table) = (operation.traced_machine(), self.points()?);
+        self.machines.traceable(operation, machine)?;
+        let role = self.role(operation, machine);
+        let aiming = self.aiming.as_mut().filter(|it| it.bursts_left > 0)?;
+        let bursts = AIMED_KINDS.map(|kind| aiming.planner.burst(operation, kind, &self.shape));
+        let mut bursts = Vec::from_iter(bursts.into_iter().flatten());
+        bursts.retain(|[_, fault]| !self.traffic.is_gated(fault));
+        let cheapest = &bursts.first()?[1];
+        let is_slow = self.shape.weights.is_slow(NemesisKind::Power) && cheapest.action.reboots();
+        let known = table.get(&role, cheapest.aims_during()?);
+        let place = match known.is_none_or(|set| set.has_untried() && !is_slow) {
+            true => 0,
+            false if last < self.worked_after => return None,
+            false => aiming.planner.random.usize(0..6),
+        };
+        let affordable = if self.shape.weights.is_slow(NemesisKind::Power) {
+            1
+        } else {
+            2
+        };
+        let burst = bursts.into_iter().take(affordable).nth(place)?;
+        aiming.bursts_left -= 1;
+        Some(burst)
+    }
+
+    /// Attaches for a fault that is due, or for the one that is aimed into it, and waits for the
+    /// call if the fault begins there.
+    #[boxed]
+    pub(super) async fn approach(&mut self, fault: &mut PlannedFault) -> Approach {
+        let (machine, mut procedure) = (fault.traced_machine().clone(), None);
+        let traced = match (fault.aims_during(), &fault.action) {
+            (None, &Action::Operation { name }) => {
+                let next = self.queue.front().cloned();
+                let next = next.filter(|it| it.aims_during() == Some(Activity::Operation(name)));
+                let traced = self.attach(next.as_ref().unwrap_or(fault), &machine).await;
+                if let (Some(_), None, Some(aiming)) = (next, &traced, &mut self.aiming) {
+                    aiming.bursts_left /= 2;
+                }
+                return Approach::Ready(traced);
+            }
+            // A supervisor in the guest may start the server before the fault ends.
+            (Some(Activity::Recovery), Action::Kill) => {
+                return Approach::Ready(self.attach(fault, &machine).await);
+            }
+            (None | Some(Activity::Recovery), _) => return Approach::Ready(None),
+            (Some(Activity::Work), _) => {
+                let role = self.role(fault, &machine);
+                if self
+                    .points()
+                    .is_some_and(|it| it.get(&role, Activity::Work).is_none())
+                {
+                    let mut learning = self.attach(fault, &machine).await;
+                    self.await_call(&mut learning, sleep(WINDOW)).await;
+                    self.detach(fault, learning, None).await;
+                }
+                self.attach(fault, &machine).await
+            }
+            (Some(Activity::Operation(_)), _) => self.active.last_mut().and_then(|operation| {
+                procedure = Some(operation.procedure.clone()?);
+                operation.traced.take()
+            }),
+        };
+        let mut traced = traced.filter(|it| fault.machines.contains(&it.machine));
+        let window = WINDOW * self.aiming.as_ref().map_or(REPLAY_PATIENCE, |_| 1);
+        let activity = async {
+            let Some(procedure) = &procedure else {
+                return sleep(window).await;
+            };
+            self.operator.await_progress(procedure, 1.0).await;
+            // The server may continue after its response.
+            sleep(window / 4).await;
+        };
+        match self.await_call(&mut traced, activity).await {
+            None => return Approach::Stopped,
+            Some(true) => {
+                fault.action = Action::taking_out(fault.action.kind());
+                fault.on_acknowledgement = false;
+                return Approach::Ready(traced);
+            }
+            Some(false) => self.detach(fault, traced, None).await,
+        }
+        match self.aiming.is_some() && fault.aims_during() != Some(Activity::Work) {
+            true => Approach::Skipped,
+            false => Approach::Ready(None),
+        }
+    }
+
+    /// Starts the servers of the active fault at `place`, and injects it again at its call.
+    #[boxed]
+    pub(super) async fn aim_at_recovery(&mut self, place: usize) -> Outcome {
+        let (active, machines) = (&mut self.active[place], self.machines);
+        let (mut fault, mut traced) = (active.fault.clone(), active.traced.take());
+        let (ids, machine) = (
+            std::mem::take(&mut active.ids),
+            fault.traced_machine().clone(),
+        );
+        let again = PlannedFault {
+            action: Action::taking_out(fault.action.kind()),
+            ..fault.clone()
+        };
+        if fault.action.reboots() {
+            traced = self.attach(&fault, &machine).await;
+        }
+        // A start cannot be cancelled, so a server that blocks it is released.
+        let mut started = pin!(machines.end(&again, &ids));
+        let blocks = async {
+            traced.as_ref()?.trace.hit().await?;
+            sleep(self.section.every).await;
+            Some(())
+        };
+        let result = tokio::select! {
+            biased;
+            result = &mut started => Some(result),
+            Some(()) = blocks => None,
+        };
+        match result {
+            Some(result) => result?,
+            None => tokio::join!(biased; started, self.detach(&mut fault, traced.take(), None)).0?,
+        }
+        let mut injection = None;
+        let recovery = self.until_recovered(&again, &machine);
+        if let Some(is_held) = self.await_call(&mut traced, recovery).await {
+            if is_held {
+                injection = machines.inject(&again, self.traffic).await.ok();
+                self.traffic.seal();
+            }
+            self.detach(&mut fault, traced, injection.as_ref()).await;
+        }
+        let active = &mut self.active[place];
+        self.record.faults[active.span].aim.clone_from(&fault.aim);
+        (active.fault, active.ids) = (fault, injection.unwrap_or_default().ids);
+        self.save(machines.run.folder.path())
+    }
+
+    async fn until_recovered(&self, fault: &PlannedFault, machine: &str) {
+        self.machines.await_processes(fault).await;
+        self.machines.await_server(fault, machine).await;
+        let since = Instant::now();
+        let (Some(pool), None) = (self.traffic.clients(), &fault.service) else {
+            return sleep(WINDOW).await;
+        };
+        // An outage of other machines may prevent all progress.
+        if self.traffic.disturbed() == fault.machines {
+            pool.within(self.section.every * 2, |it| it.makes_progress(since, &[]))
+                .await;
+        }
+        pool.within(WINDOW, |it| it.changed_at(since).any(|at| at == machine))
+            .await;
+    }
+
+    async fn attach(&mut self, fault: &PlannedFault, machine: &str) -> Option<Box<AimedTrace>> {
+        let mut aim = fault.aim.clone()?;
+        aim.target = aim.target.or_else(|| self.choose(fault, machine));
+        let from = match aim.during {
+            Activity::Recovery => TraceFrom::NextStart,
+            Activity::Work | Activity::Operation(_) => TraceFrom::Now,
+        };
+        let trace = self
+            .machines
+            .trace(fault, machine, from, aim.target.clone())
+            .await;
+        let trace = trace
+            .inspect_err(|why| self.note_untraced(machine, why))
+            .ok()?;
+        let machine = machine.to_owned();
+        Some(Box::new(AimedTrace {
+            trace,
+            machine,
+            aim,
+        }))
+    }
+
+    fn choose(&mut self, fault: &PlannedFault, machine: &str) -> Option<TraceTarget> {
+        let table = self.points()?;
+        let set = table.get(&self.role(fault, machine), fault.aims_during()?)?;
+        set.choose(
+            fault.action.kind(),
+            &mut self.aiming.as_mut()?.planner.random,
+        )
+    }
+
+    /// Returns whether the server was held during `activity`, or `None` if the faults must stop.
+    async fn await_call(
+        &self,
+        traced: &mut Option<Box<AimedTrace>>,
+        activity: impl Future<Output = ()>,
+    ) -> Option<bool> {
+        let Some(AimedTrace { trace, aim, .. }) = traced.as_deref_mut() else {
+            return Some(false);
+        };
+        self.publish_position(ScheduleClock::WaitsFor("a file call"));
+        let hold = Duration::from_millis(aim.target.as_ref().map_or(0, |it| it.hold_ms));
+        let hit = self.unless_stopped(async {
+            tokio::select! {
+                biased;
+                hit = trace.hit() => hit,
+                () = activity => timeout(hold.min(WINDOW), trace.hit()).await.ok().flatten(),
+            }
+        });
+        aim.hit = hit.await?.filter(|_| trace.is_holding());
+        Some(aim.hit.is_some())
+    }
+
+    /// Ends the trace of a server that was held for this `injection`. Any other trace continues.
+    pub(super) async fn confirm_hit(
+        &self,
+        fault: &mut PlannedFault,
+        traced: &mut Option<Box<AimedTrace>>,
+        injection: Option<&Injection>,
+    ) {
+        if let held @ Some(_) = traced.take_if(|it| it.aim.hit.is_some()) {
+            self.detach(fault, held, injection).await;
+            // A replay may have no operation besides those that its faults interrupt.
+            if let (None, Some(Activity::Operation(name))) = (&self.aiming, fault.aims_during()) {
+                let (kind, mut coverage) =
+                    (Action::Operation { name }.kind(), self.traffic.coverage());
+                if coverage.missing_faults().contains(&kind) {
+                    coverage.count_fault(kind, fault.target);
+                }
+            }
+        }
+    }
+
+    /// Ends a trace, counts its points, and writes its target and hit into `fault`.
+    async fn detach(
+        &self,
+        fault: &mut PlannedFault,
+        traced: Option<Box<AimedTrace>>,
+        injection: Option<&Injection>,
+    ) {
+        let run = self.machines.run;
+        if let Some(AimedTrace {
+            trace,
+            machine,
+            mut aim,
+        }) = traced.map(|it| *it)
+        {
+            let report = trace.finish().await;
+            aim.hit
+                .take_if(|_| injection.is_none_or(|it| it.missed.contains(&machine)));
+            if let Some(why) = report.error.filter(|_| aim.hit.is_none()) {
+                self.note_untraced(&machine, &why);
+            } else {
+                let coverage = &mut *self.traffic.coverage();
+                let set = coverage
+                    .points
+                    .entry(&self.role(fault, &machine), aim.during);
+                set.learn(report.points);
+                if let Some(target) = &aim.target {
+                    set.count_try(target.point.clone(), fault.action.kind(), aim.hit.is_some());
+                }
+            }
+            fault.aim = Some(aim);
+            if let Some(hit) = fault.aimed_hit() {
+                return run.note(format!("aimed fault: {machine}: {hit}"));
+            }
+        }
+        if let Some(aim) = &fault.aim
+            && let Some(target) = &aim.target
+        {
+            let missed = format!("missed its point: {}, during {}", target.point, aim.during);
+            let (kind, missed) = (fault.action.kind(), missed.replace(char::is_control, " "));
+            match self.aiming {
+                Some(_) => run.note(format!("{kind} {missed}")),
+                None => run.remark(format!("a replayed {kind} {missed}")),
+            }
+        }
+    }
+
+    fn note_untraced(&self, machine: &str, why: &str) {
+        let text = format!("a fault of {machine} could not be aimed: {why}");
+        let remark = Evidence::new(Code::Note, text).about("tracer");
+        self.machines.run.report(remark);
+    }
+
+    /// Returns all known points, if the run chooses its aims.
+    fn points(&self) -> Option<PointTable> {
+        let mut table = self.aiming.as_ref()?.inherited.clone();
+        table.add(&self.traffic.coverage().points);
+        Some(table)
+    }
+
+    fn role(&self, fault: &PlannedFault, machine: &str) -> String {
+        let mut sites = self.machines.sites.0.iter();
+        let site = sites.find(|it| it.machine == machine && it.service == fault.service);
+        site.map(Site::role_name).unwrap_or_default()
+    }
+}
