@@ -6,7 +6,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use fastrand::Rng;
-use mvm_check_core::operations::Value;
+use mvm_check_core::operations::{Kind, Value};
 
 /// The number of a stream's latest offsets at which a subscription may start.
 const RECENT_MAX: usize = 64;
@@ -114,6 +114,11 @@ pub(crate) struct Subscriptions {
     open: HashMap<(usize, Value), Subscription>,
     known: HashMap<Value, KnownOffsets>,
     numbers: i64,
+    /// The client with the latest error, until it has a success.
+    last_failed: Option<usize>,
+    /// The client that checks the oldest events after an outage, and the keys that it has left.
+    rereader: Option<usize>,
+    rereads: Vec<Value>,
     /// Whether any poll has delivered an event.
     pub(crate) has_delivered: bool,
 }
@@ -159,6 +164,29 @@ impl Subscriptions {
         poll_argument(self.numbers, from)
     }
 
+    /// A restart may have interrupted the removal of old events. So at the end of an outage, one
+    /// client subscribes at the latest gaps, before the next removal hides the damage.
+    pub(crate) fn record_end(
+        &mut self,
+        client: usize,
+        end: Kind,
+        keys: impl Iterator<Item = Value>,
+    ) {
+        if end != Kind::Ok {
+            self.last_failed = Some(client);
+        } else if self.last_failed.take_if(|it| *it == client).is_some() {
+            (self.rereader, self.rereads) = (Some(client), keys.collect());
+        }
+    }
+
+    /// Returns the key and the argument of such a poll, if one is due.
+    pub(crate) fn reread(&mut self, client: usize) -> Option<(Value, Value)> {
+        let key = self.rereads.pop_if(|_| self.rereader == Some(client))?;
+        let gap = self.known.get(&key).and_then(|known| known.gap);
+        let argument = self.subscribe(client, &key, gap.unwrap_or(0));
+        Some((key, argument))
+    }
+
     pub(crate) fn record_send(&mut self, key: &Value, completion: &Value) {
         if let Some(Item::Event { offset, .. }) = Item::parse(completion) {
             self.known.entry(key.clone()).or_default().add(offset);
@@ -177,7 +205,13 @@ impl Subscriptions {
             self.has_delivered |= matches!(item, Item::Event { .. });
             match item {
                 Item::Event { offset, .. } | Item::Progress(offset) => known.add(offset),
-                Item::Gap(offset) => known.gap = known.gap.max(Some(offset)),
+                Item::Gap(offset) if known.gap < Some(offset) => {
+                    known.gap = Some(offset);
+                    if self.rereader == Some(client) {
+                        self.rereads.push(key.clone());
+                    }
+                }
+                Item::Gap(_) => {}
             }
         }
     }
@@ -191,6 +225,26 @@ mod tests {
 
     use super::*;
     use crate::protocol::value_of;
+
+    #[test]
+    fn after_an_outage_one_client_follows_the_gaps_to_the_oldest_event() {
+        let (mut all, key) = (Subscriptions::default(), Value::text("k1"));
+        for (client, end) in [
+            (0, Kind::Fail),
+            (1, Kind::Info),
+            (0, Kind::Ok),
+            (1, Kind::Ok),
+        ] {
+            assert_eq!(all.reread(client), None);
+            all.record_end(client, end, [key.clone()].into_iter());
+        }
+        assert_eq!(all.reread(0), None);
+        for from in [0, 5] {
+            assert_eq!(poll_start(&all.reread(1).unwrap().1), from);
+            all.record_poll(1, &key, Some(&value_of(&json!([{ "gap": 5 }]))));
+        }
+        assert_eq!(all.reread(1), None);
+    }
 
     #[test]
     fn a_subscription_resumes_where_it_was_and_new_ones_start_at_known_offsets() {

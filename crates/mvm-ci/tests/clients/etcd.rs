@@ -20,6 +20,10 @@ use crate::{
 const UNSENT: &[&str] = &["counter", "append", "rw-register", "bank", "lock"];
 
 pub(crate) fn start(count: usize) -> Option<Vec<Server>> {
+    start_with(count, &["--enable-grpc-gateway=false"])
+}
+
+fn start_with(count: usize, flags: &[&str]) -> Option<Vec<Server>> {
     let program = server::find("etcd")?;
     let (ports, peer_ports) = (free_ports(count), free_ports(count));
     let url = |port| format!("http://127.0.0.1:{port}");
@@ -38,6 +42,7 @@ pub(crate) fn start(count: usize) -> Option<Vec<Server>> {
             .args(["--listen-peer-urls", &url(peer_port)])
             .args(["--initial-advertise-peer-urls", &url(peer_port)])
             .args(["--bcrypt-cost", "4"])
+            .args(flags)
             .args(["--initial-cluster", &members.join(",")]);
         Server::start(command, folder, port, Signal::KILL)
     });
@@ -116,7 +121,9 @@ fn the_leader_is_followed_and_a_minority_serves_only_local_reads() {
 
 #[test]
 fn a_client_logs_in_again_when_its_token_is_revoked() {
-    let Some(servers) = start(1) else { return };
+    let Some(servers) = start_with(1, &[]) else {
+        return;
+    };
     let anonymous = || Cluster::new("etcd", &servers);
     let mut client = anonymous().with("password", "secret").set_up("counter");
     let auth = |path, token, body| post(&servers[0], path, token, &body);

@@ -59,7 +59,7 @@ fn a_subscription_resumes_after_a_gap_and_a_restart() {
         return;
     };
     let client = &mut Cluster::new("etcd", &servers).set_up("stream");
-    let [_, _, last] = [1, 2, 3].map(|value| send(client, value));
+    let [_, _, last] = [1, 3, 4].map(|value| send(client, value));
     let compacted = offset(&last);
     client.succeed(&begin("compact"));
     client.succeed(&begin("defragment"));
@@ -70,8 +70,28 @@ fn a_subscription_resumes_after_a_gap_and_a_restart() {
     client.expect_error(&poll("e1", 1, compacted + 1), "");
     servers[0].restart();
     client.until_ok(&on("k0", "read", ()));
-    let next = send(client, 4);
+    let next = send(client, 6);
     assert_eq!(receive(client, 1, compacted + 1, 1), [next]);
+}
+
+#[test]
+fn old_keys_are_deleted_and_compactions_fall_on_deletions() {
+    let Some(servers) = etcd::start(1) else {
+        return;
+    };
+    let client = &mut Cluster::new("etcd", &servers).set_up("stream");
+    let is_found = (2..300).step_by(6).any(|value| {
+        let mut early = on("e1", "send", value);
+        early["age"] = 4.into();
+        client.succeed(&early);
+        let old = on(format!("e1/{}", value + 3), "fetch", ());
+        client.expect(&old, &ok("marker"));
+        let [deletion, _] = [3, 4].map(|more| send(client, value + more));
+        client.expect(&old, &ok(()));
+        client.succeed(&begin("compact"));
+        receive(client, value, 0, 1) == [json!({ "gap": offset(&deletion) })]
+    });
+    assert!(is_found);
 }
 
 #[test]

@@ -1,21 +1,27 @@
-//! The etcd client. It uses the JSON gateway on each server's client port, and gRPC for streams.
+//! The etcd client. It uses gRPC, as etcd's own clients do.
 //!
 //! Transactions read all their keys at one moment, and write if none of them was written meanwhile.
 
+mod connection;
 pub(super) mod faults;
-mod gateway;
 mod grpc;
+mod messages;
 mod protobuf;
 mod stream;
 #[cfg(test)]
 mod tests;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use mvm_check_core::checkers::DataModel;
 use mvm_topology::Reads;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use self::{gateway::Gateway, stream::Streams};
+use self::{
+    connection::Connection,
+    grpc::LEARNER_ERROR,
+    messages::{Condition, STATUS, below, field, local, one, put, revision, then, then_put},
+    protobuf::{Message, integer},
+    stream::Streams,
+};
 use super::{
     Client, ClientError, MARKER_POLL_INTERVAL,
     deadline::Deadline,
@@ -28,21 +34,18 @@ use crate::{
     protocol::{self, Answer, Call, ClientConfig},
 };
 
-const STATUS_PATH: &str = "/v3/maintenance/status";
-/// A part of the error with which a learner refuses all but local reads.
-const LEARNER_ERROR: &str = "rpc not supported for learner";
 /// The lease of a lock, after which a lost holder no longer blocks others.
-const LOCK_SECONDS: u32 = 10;
+const LOCK_SECONDS: u64 = 10;
 
 pub(super) struct Etcd {
     /// The server of the client's machine, which passes requests on to the leader.
-    gateway: Gateway,
+    server: Connection,
     leader_finder: LeaderFinder<StatusProbe>,
     /// The deadline of the current operation.
     deadline: Deadline,
     config: ClientConfig,
     /// The revision at which the lock was acquired. The release compares it.
-    held: Option<String>,
+    held: Option<u64>,
     streams: Option<Streams>,
 }
 
@@ -51,21 +54,13 @@ struct VersionedKey {
     key: String,
     value: Value,
     /// The revision of the last write; 0 if there was none.
-    revision: String,
-}
-
-fn encoded(text: &str) -> String {
-    STANDARD.encode(text)
-}
-
-fn decoded(value: &Value) -> Vec<u8> {
-    STANDARD.decode(text(value)).unwrap_or_default()
+    revision: u64,
 }
 
 impl Client for Etcd {
     fn new(config: ClientConfig) -> Etcd {
         Etcd {
-            gateway: Gateway::new(&config.address, &config),
+            server: Connection::new(&config.address, &config),
             leader_finder: LeaderFinder::new(&config),
             deadline: Deadline::after(PROBE_TIMEOUT),
             config,
@@ -79,61 +74,45 @@ impl Client for Etcd {
         let key = text(&call.key);
         match call.f.as_str() {
             protocol::OPEN => {
-                self.ask(STATUS_PATH, &json!({})).await?;
+                self.ask(STATUS, &[]).await?;
                 Ok(Answer::ok(Value::Null))
             }
             protocol::SETUP => self.set_up().await,
             protocol::READY => self.ready().await,
-            protocol::WRITE_MARKER => write_marker(&mut self.gateway, deadline)
+            protocol::WRITE_MARKER => write_marker(&mut self.server, deadline)
                 .await
                 .map(Answer::ok),
             protocol::FIND_MARKER => Ok(Answer::ok(self.has_committed(key).await?.into())),
             protocol::LEADER => Ok(Answer::ok(json!(self.leader_finder.leader().await))),
             protocol::FAULTS => Ok(Answer::ok(faults::declared())),
             protocol::STEP => self.step(key, &call.value).await,
-            protocol::STORE => {
-                let body = json!({ "key": encoded(key), "value": encoded(text(&call.value)) });
-                self.ask("/v3/kv/put", &body).await?;
-                Ok(Answer::ok(Value::Null))
-            }
+            protocol::STORE => self.write(key, text(&call.value)).await,
             protocol::FETCH => self.fetch(key).await.map(Answer::ok),
-            "send" | "poll" => self.use_stream(call).await.map(Answer::ok),
-            "read" | "get" => self.read(key).await,
-            "write" | "put" => {
-                let body =
-                    json!({ "key": encoded(key), "value": encoded(&call.value.to_string()) });
-                self.ask("/v3/kv/put", &body).await?;
-                Ok(Answer::ok(Value::Null))
+            "send" => {
+                let sent = stream::send(&mut self.server, call, deadline);
+                sent.await.map(Answer::ok)
             }
+            "poll" => self.poll(key, &call.value).await.map(Answer::ok),
+            "read" | "get" => self.read(key).await,
+            "write" | "put" => self.write(key, &call.value).await,
             "cas" => {
-                let (old, new) = (&call.value[0], &call.value[1]);
-                let compare = json!({
-                    "key": encoded(key), "target": "VALUE", "value": encoded(&old.to_string()),
-                });
-                let put = put(key, new);
-                self.commit(vec![compare], vec![put]).await
+                let is_old = Condition::Value(call.value[0].to_string()).on(key);
+                self.commit(&[is_old, then_put(key, &call.value[1])]).await
             }
             "add" if self.config.kind == DataModel::Counter => {
                 let amount = call.value.as_i64().unwrap_or(0);
                 let sum = |old: &Value| json!(old.as_i64().unwrap_or(0).saturating_add(amount));
                 self.update(key, sum).await
             }
-            "add" => {
-                let element = format!("{key}/{}", call.value);
-                let body = json!({ "key": encoded(&element), "value": encoded("") });
-                self.ask("/v3/kv/put", &body).await?;
-                Ok(Answer::ok(Value::Null))
-            }
+            "add" => self.write(&format!("{key}/{}", call.value), "").await,
             "append" => {
                 let joined = |old: &Value| json!([text(old), text(&call.value)].concat());
                 self.update(key, joined).await
             }
             // Each write has a revision of its own.
             "generate" => {
-                let written = self
-                    .ask("/v3/kv/put", &json!({ "key": encoded("ids") }))
-                    .await?;
-                Ok(Answer::ok(written["header"]["revision"].clone()))
+                let written = self.ask("KV/Put", &put("ids", "")).await?;
+                Ok(Answer::ok(revision(&written)?.into()))
             }
             "txn" => self.transaction(&call.value).await,
             "transfer" => self.transfer(&call.value).await,
@@ -150,54 +129,53 @@ impl Client for Etcd {
 }
 
 /// A connection for the status of a server.
-struct StatusProbe(Gateway);
+struct StatusProbe(Connection);
 
 impl LeaderProbe for StatusProbe {
     async fn connect(address: &str, config: &ClientConfig) -> Result<StatusProbe, ClientError> {
-        Ok(StatusProbe(Gateway::new(address, config)))
+        Ok(StatusProbe(Connection::new(address, config)))
     }
 
     async fn view(&mut self) -> Result<ClusterView, ClientError> {
         let deadline = Deadline::after(PROBE_TIMEOUT);
-        let status = self.0.ask(STATUS_PATH, &json!({}), deadline).await?;
-        let leader = status["leader"].as_str().filter(|id| *id != "0");
+        let status = self.0.ask(STATUS, &[], deadline).await?;
+        let id = status.message(field::HEADER)?.integer(field::HEADER_MEMBER);
+        let leader = status.integer(field::STATUS_LEADER);
         Ok(ClusterView {
-            id: status["header"]["member_id"].as_str().map(str::to_owned),
-            leader: leader.map(|id| Leader::Id(id.to_owned())),
-            term: text(&status["raftTerm"]).parse().unwrap_or(0),
+            id: Some(id.to_string()),
+            leader: (leader != 0).then(|| Leader::Id(leader.to_string())),
+            term: status.integer(field::STATUS_TERM),
         })
     }
 }
 
 /// Returns the marker's key, which is outside of all sets and streams.
-async fn write_marker(gateway: &mut Gateway, deadline: Deadline) -> Result<Value, ClientError> {
+async fn write_marker(server: &mut Connection, deadline: Deadline) -> Result<Value, ClientError> {
     let key = new_marker().key;
-    let body = json!({ "key": encoded(text(&key)) });
-    gateway.ask("/v3/kv/put", &body, deadline).await?;
+    server.ask("KV/Put", &put(text(&key), ""), deadline).await?;
     Ok(key)
 }
 
-fn is_missing(key: &str) -> Value {
-    json!({ "key": encoded(key), "target": "CREATE", "createRevision": "0" })
-}
-
-fn put(key: &str, value: &Value) -> Value {
-    json!({ "requestPut": { "key": encoded(key), "value": encoded(&value.to_string()) } })
-}
-
 impl Etcd {
-    async fn ask(&mut self, path: &str, body: &Value) -> Result<Value, ClientError> {
-        self.gateway.ask(path, body, self.deadline).await
+    async fn ask(&mut self, method: &str, request: &[u8]) -> Result<Message, ClientError> {
+        self.server.ask(method, request, self.deadline).await
+    }
+
+    async fn write(&mut self, key: &str, value: impl ToString) -> Result<Answer, ClientError> {
+        self.ask("KV/Put", &put(key, value)).await?;
+        Ok(Answer::ok(Value::Null))
+    }
+
+    async fn pairs(&mut self, read: &[u8]) -> Result<Vec<Message>, ClientError> {
+        let response = self.ask("KV/Range", read).await?;
+        response.messages(field::RANGE_PAIRS)
     }
 
     /// Whether a linearizable read finds a key; `None` at a learner.
     async fn has_committed(&mut self, key: &str) -> Result<Option<bool>, ClientError> {
-        match self
-            .ask("/v3/kv/range", &json!({ "key": encoded(key) }))
-            .await
-        {
-            Err(ClientError::Unknown(why)) if why.contains(LEARNER_ERROR) => Ok(None),
-            body => Ok(Some(body?["kvs"].get(0).is_some())),
+        match self.pairs(&one(key)).await {
+            Err(ClientError::NotDone(why)) if why.contains(LEARNER_ERROR) => Ok(None),
+            pairs => Ok(Some(!pairs?.is_empty())),
         }
     }
 
@@ -222,64 +200,48 @@ impl Etcd {
         let keys: Vec<String> = accounts.map(|name| format!("accounts/{name}")).collect();
         if !keys.is_empty() {
             // An earlier attempt with an unknown outcome may take effect after transfers began.
-            let compare = keys.iter().map(|key| is_missing(key)).collect();
-            let changes = keys.iter().map(|key| put(key, &json!(BALANCE))).collect();
-            self.commit(compare, changes).await?;
+            let fill = |key: &String| [Condition::Created(0).on(key), then_put(key, BALANCE)];
+            let parts = Vec::from_iter(keys.iter().flat_map(fill));
+            self.commit(&parts).await?;
         }
         // Also without accounts, a refused login must show here.
         self.ready().await
     }
 
     async fn read(&mut self, key: &str) -> Result<Answer, ClientError> {
-        // etcd's word for a read that asks no other server.
-        let serializable = self.config.reads == Reads::Local;
-        let prefix = match self.config.kind {
-            DataModel::Set => format!("{key}/"),
-            DataModel::Bank => "accounts/".to_owned(),
-            _ => {
-                let body = json!({ "key": encoded(key), "serializable": serializable });
-                let body = self.ask("/v3/kv/range", &body).await?;
-                let value = parsed(&decoded(&body["kvs"][0]["value"]));
-                return Ok(Answer::ok(or_initial(value, self.config.kind)));
-            }
+        let mut read = match self.config.kind {
+            DataModel::Set => below(key),
+            DataModel::Bank => below("accounts"),
+            _ => one(key),
         };
-        // All keys with the prefix: up to the character after the slash.
-        let end = prefix.replace('/', "0");
-        let body = json!({ "key": encoded(&prefix), "range_end": encoded(&end), "serializable": serializable });
-        let body = self.ask("/v3/kv/range", &body).await?;
-        let found = body["kvs"].as_array().into_iter().flatten().map(|pair| {
-            let key = String::from_utf8_lossy(&decoded(&pair["key"])).into_owned();
-            let name = key.strip_prefix(&prefix).unwrap_or_default().to_owned();
-            (name, pair)
+        if self.config.reads == Reads::Local {
+            read = local(read);
+        }
+        let pairs = self.pairs(&read).await?;
+        let mut found = pairs.iter().map(|pair| {
+            let key = pair.text(field::KEY);
+            let (_, name) = key.split_once('/').unwrap_or_default();
+            (name.to_owned(), parsed(&pair.text(field::PAIR_VALUE)))
         });
         Ok(Answer::ok(match self.config.kind {
-            DataModel::Bank => {
-                let accounts = found.map(|(name, pair)| (name, parsed(&decoded(&pair["value"]))));
-                Value::Object(accounts.collect::<Map<_, _>>())
-            }
-            _ => found.map(|(name, _)| parsed(name.as_bytes())).collect(),
+            DataModel::Set => found.map(|(name, _)| parsed(&name)).collect(),
+            DataModel::Bank => Value::Object(found.collect()),
+            kind => or_initial(found.next().unwrap_or_default().1, kind),
         }))
     }
 
     /// Reads a string from the copy of the client's own server.
     async fn fetch(&mut self, key: &str) -> Result<Value, ClientError> {
-        let body = json!({ "key": encoded(key), "serializable": true });
-        let body = self.ask("/v3/kv/range", &body).await?;
-        let found = body["kvs"].get(0).map(|pair| decoded(&pair["value"]));
-        Ok(json!(found.as_deref().map(String::from_utf8_lossy)))
+        let pair = self.pairs(&local(one(key))).await?.pop();
+        Ok(pair.map(|pair| pair.text(field::PAIR_VALUE)).into())
     }
 
-    async fn use_stream(&mut self, call: &Call) -> Result<Value, ClientError> {
-        let (key, deadline) = (text(&call.key), self.deadline);
+    async fn poll(&mut self, key: &str, request: &Value) -> Result<Value, ClientError> {
+        let deadline = self.deadline;
         let mut streams = deadline.connect(self.take_streams()).await?;
-        let is_poll = call.f == "poll";
-        let result = if is_poll {
-            streams.poll(key, &call.value, deadline).await
-        } else {
-            streams.send(key, &call.value, deadline).await
-        };
+        let result = streams.poll(key, request, deadline).await;
         // Watches outlast a pause of their server, as those of etcd's own client do.
-        if result.is_ok() || is_poll && deadline.has_passed() {
+        if result.is_ok() || deadline.has_passed() {
             self.streams = Some(streams);
         }
         result
@@ -295,50 +257,47 @@ impl Etcd {
             // This renews the token if needed.
             self.fetch("k0").await?;
         }
-        Streams::open(&self.config, self.gateway.token()).await
+        Streams::open(&self.config, self.server.token.clone()).await
     }
 
     /// Reads keys at one moment.
     async fn find(&mut self, keys: &[String]) -> Result<Vec<VersionedKey>, ClientError> {
-        let reads = keys
-            .iter()
-            .map(|key| json!({ "requestRange": { "key": encoded(key) } }));
-        let body = json!({ "success": reads.collect::<Vec<_>>() });
-        let body = self.ask("/v3/kv/txn", &body).await?;
-        let found = keys.iter().enumerate().map(|(index, key)| {
-            let pair = &body["responses"][index]["response_range"]["kvs"][0];
-            VersionedKey {
+        let read = |key: &String| then(field::OPERATION_RANGE, one(key));
+        let reads = Vec::from_iter(keys.iter().flat_map(read));
+        let response = self.ask("KV/Txn", &reads).await?;
+        let responses = response.messages(field::TXN_RESPONSES)?;
+        if responses.len() != keys.len() {
+            return Err(ClientError::unknown("the response is incomplete"));
+        }
+        let found = keys.iter().zip(responses).map(|(key, response)| {
+            let range = response.message(field::OPERATION_RANGE)?;
+            let pair = range.message(field::RANGE_PAIRS)?;
+            Ok(VersionedKey {
                 key: key.clone(),
-                value: parsed(&decoded(&pair["value"])),
-                revision: pair["mod_revision"].as_str().unwrap_or("0").to_owned(),
-            }
+                value: parsed(&pair.text(field::PAIR_VALUE)),
+                revision: pair.integer(field::PAIR_MOD_REVISION),
+            })
         });
-        Ok(found.collect())
+        found.collect()
     }
 
-    /// Applies `changes` if all comparisons hold. Otherwise returns [`Answer::no`].
-    async fn commit(
-        &mut self,
-        compare: Vec<Value>,
-        changes: Vec<Value>,
-    ) -> Result<Answer, ClientError> {
-        let body = json!({ "compare": compare, "success": changes });
-        let body = self.ask("/v3/kv/txn", &body).await?;
-        Ok(match body["succeeded"].as_bool() {
-            Some(true) => Answer::ok(body["header"]["revision"].clone()),
-            _ => Answer::no(),
+    /// Returns the revision of a transaction, or [`Answer::no`] if a condition does not hold.
+    async fn commit(&mut self, parts: &[Vec<u8>]) -> Result<Answer, ClientError> {
+        let response = self.ask("KV/Txn", &parts.concat()).await?;
+        Ok(match response.integer(field::TXN_SUCCEEDED) {
+            0 => Answer::no(),
+            _ => Answer::ok(revision(&response)?.into()),
         })
     }
 
     async fn commit_unless_written(
         &mut self,
         found: &[VersionedKey],
-        changes: Vec<Value>,
+        mut parts: Vec<Vec<u8>>,
     ) -> Result<Answer, ClientError> {
-        let compare = found.iter().map(|found| {
-            json!({ "key": encoded(&found.key), "target": "MOD", "modRevision": found.revision })
-        });
-        self.commit(compare.collect(), changes).await
+        let is_unchanged = |it: &VersionedKey| Condition::Modified(it.revision).on(&it.key);
+        parts.extend(found.iter().map(is_unchanged));
+        self.commit(&parts).await
     }
 
     async fn transaction(&mut self, parts: &Value) -> Result<Answer, ClientError> {
@@ -369,7 +328,7 @@ impl Etcd {
         }
         if !written.is_empty() {
             let changed = found.iter().filter(|found| written.contains(&found.key));
-            let changes = changed.map(|found| put(&found.key, &found.value)).collect();
+            let changes = changed.map(|it| then_put(&it.key, &it.value)).collect();
             let committed = self.commit_unless_written(&found, changes).await?;
             if committed.end != protocol::Completion::Ok {
                 return Ok(committed);
@@ -388,7 +347,7 @@ impl Etcd {
             .find(&[key.to_owned()])
             .await
             .map_err(ClientError::of_read)?;
-        let change = put(key, &changed(&found[0].value));
+        let change = then_put(key, changed(&found[0].value));
         let answer = self.commit_unless_written(&found, vec![change]).await?;
         Ok(Answer {
             value: Value::Null,
@@ -408,52 +367,46 @@ impl Etcd {
             return Ok(Answer::no());
         }
         let changes = vec![
-            put(&keys[0], &json!(from - amount)),
-            put(&keys[1], &json!(to + amount)),
+            then_put(&keys[0], from - amount),
+            then_put(&keys[1], to + amount),
         ];
         self.commit_unless_written(&found, changes).await
     }
 
     async fn acquire(&mut self, key: &str) -> Result<Answer, ClientError> {
-        let mut put = json!({ "requestPut": { "key": encoded(key) } });
+        let mut put = put(key, "");
         if self.config.kind == DataModel::Lock {
-            let granted = self
-                .ask("/v3/lease/grant", &json!({ "TTL": LOCK_SECONDS }))
-                .await;
-            put["requestPut"]["lease"] = granted.map_err(ClientError::of_read)?["ID"].clone();
+            let lease = integer(field::LEASE_SECONDS, LOCK_SECONDS);
+            let granted = self.ask("Lease/LeaseGrant", &lease).await;
+            let granted = granted.map_err(ClientError::of_read)?;
+            put.extend(integer(field::PUT_LEASE, granted.integer(field::LEASE_ID)));
         }
-        let answer = self.commit(vec![is_missing(key)], vec![put]).await?;
-        if answer.end != protocol::Completion::Ok {
-            return Ok(answer);
-        }
-        let revision = text(&answer.value).to_owned();
-        let token = revision.parse::<i64>().map_or(Value::Null, Value::from);
-        self.held = Some(revision);
-        Ok(Answer::ok(token))
+        let put = then(field::OPERATION_PUT, put);
+        let answer = self.commit(&[Condition::Created(0).on(key), put]).await?;
+        self.held = answer.value.as_u64().or(self.held);
+        Ok(answer)
     }
 
     /// Releases a mutex, whichever client holds it.
     async fn delete(&mut self, key: &str) -> Result<Answer, ClientError> {
-        let body = json!({ "key": encoded(key) });
-        let is_deleted = self.ask("/v3/kv/deleterange", &body).await?["deleted"] == "1";
-        Ok(done_if(is_deleted))
+        let response = self.ask("KV/DeleteRange", &one(key)).await?;
+        Ok(done_if(response.integer(field::DELETE_COUNT) == 1))
     }
 
     async fn release(&mut self, key: &str) -> Result<Answer, ClientError> {
-        let Some(revision) = &self.held else {
+        let Some(revision) = self.held else {
             return Ok(Answer::no());
         };
-        let compare =
-            json!({ "key": encoded(key), "target": "CREATE", "createRevision": revision });
-        let delete = json!({ "requestDeleteRange": { "key": encoded(key) } });
+        let is_held = Condition::Created(revision).on(key);
+        let delete = then(field::OPERATION_DELETE, one(key));
         // After an error, the lock may still be held.
-        let answer = self.commit(vec![compare], vec![delete]).await?;
+        let answer = self.commit(&[is_held, delete]).await?;
         self.held = None;
         Ok(answer)
     }
 }
 
 /// Parses a stored value; null if there is none.
-fn parsed(text: &[u8]) -> Value {
-    serde_json::from_slice(text).unwrap_or(Value::Null)
+fn parsed(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or(Value::Null)
 }

@@ -5,7 +5,7 @@ use h2::{RecvStream, SendStream, client::SendRequest};
 use hyper::{HeaderMap, Request};
 use tokio::{net::TcpStream, task::JoinSet};
 
-use super::gateway::classify;
+use super::protobuf::Message;
 use crate::clients::ClientError;
 
 /// Far above the 64 KiB of a call, so that calls that are not read do not hold up the others.
@@ -13,6 +13,18 @@ const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Each message follows a flag for compression, and its length.
 const PREFIX_BYTES: usize = 5;
+/// The errors of a request that needs a new token, as after a restart of the server.
+const TOKEN_ERRORS: [&str; 3] = [
+    "user name is empty",
+    "invalid auth token",
+    "revision of auth store is old",
+];
+const REFUSALS: [&str; 2] = ["authentication failed", "permission denied"];
+/// A learner refuses all but local reads and its status.
+pub(super) const LEARNER_ERROR: &str = "rpc not supported for learner";
+/// The server reports these before it proposes a change. After others, such as a timeout or the
+/// loss of its leader, the change may still be applied.
+const UNPROPOSED: [&str; 3] = [LEARNER_ERROR, "too many requests", "request is too large"];
 
 impl From<h2::Error> for ClientError {
     fn from(error: h2::Error) -> ClientError {
@@ -22,7 +34,7 @@ impl From<h2::Error> for ClientError {
 
 pub(super) struct Channel {
     requests: SendRequest<Bytes>,
-    token: Option<String>,
+    pub(super) token: Option<String>,
     /// Dropping this closes the socket.
     driver: JoinSet<Result<(), h2::Error>>,
 }
@@ -47,11 +59,11 @@ impl Channel {
     }
 
     /// Makes a call with one request and one response.
-    pub(super) async fn unary(&self, method: &str, request: &[u8]) -> Result<Bytes, ClientError> {
+    pub(super) async fn unary(&self, method: &str, request: &[u8]) -> Result<Message, ClientError> {
         let mut rpc = self.start(method, request, true).await?;
         let response = rpc.receive().await?;
         rpc.finish().await?;
-        Ok(response)
+        Message::parse(&response)
     }
 
     /// Begins a call that streams in both directions.
@@ -67,7 +79,8 @@ impl Channel {
             head = head.header("token", token);
         }
         let head = head.body(()).map_err(ClientError::unknown)?;
-        let mut requests = self.requests.clone().ready().await?;
+        let requests = self.requests.clone().ready().await;
+        let mut requests = requests.map_err(|error| ClientError::NotDone(error.to_string()))?;
         let (response, mut output) = requests.send_request(head, false)?;
         output.send_data(framed(first), is_last)?;
         let response = response.await?;
@@ -120,7 +133,7 @@ impl Rpc {
     }
 }
 
-fn framed(message: &[u8]) -> Bytes {
+pub(super) fn framed(message: &[u8]) -> Bytes {
     let mut frame = vec![0_u8];
     frame.extend((message.len() as u32).to_be_bytes());
     frame.extend_from_slice(message);
@@ -137,4 +150,23 @@ fn check_status(headers: &HeaderMap) -> Result<(), ClientError> {
             Err(classify(format!("gRPC status {status}: {message}")))
         }
     }
+}
+
+fn classify(why: String) -> ClientError {
+    if is_among(&why, &TOKEN_ERRORS) || is_among(&why, &REFUSALS) {
+        ClientError::Unauthorized(why)
+    } else if is_among(&why, &UNPROPOSED) {
+        ClientError::NotDone(why)
+    } else {
+        ClientError::Unknown(why)
+    }
+}
+
+pub(super) fn needs_token(error: &ClientError) -> bool {
+    is_among(&error.to_string(), &TOKEN_ERRORS)
+}
+
+fn is_among(error: &str, messages: &[&str]) -> bool {
+    let mut messages = messages.iter();
+    messages.any(|message| error.contains(&format!("etcdserver: {message}")))
 }

@@ -28,13 +28,13 @@ fn varint(mut value: u64) -> Vec<u8> {
 
 /// A decoded message. A field that it lacks is zero or empty.
 #[derive(Default)]
-pub(super) struct Message<'a> {
+pub(super) struct Message {
     integers: Vec<(u64, u64)>,
-    strings: Vec<(u64, &'a [u8])>,
+    strings: Vec<(u64, Vec<u8>)>,
 }
 
-impl<'a> Message<'a> {
-    pub(super) fn parse(mut input: &'a [u8]) -> Result<Message<'a>, ClientError> {
+impl Message {
+    pub(super) fn parse(mut input: &[u8]) -> Result<Message, ClientError> {
         let mut message = Message::default();
         while !input.is_empty() {
             let rest = message.read_field(input);
@@ -48,21 +48,26 @@ impl<'a> Message<'a> {
         found.map_or(0, |(_, value)| *value)
     }
 
-    pub(super) fn repeated(&self, field: u64) -> Vec<&'a [u8]> {
+    pub(super) fn repeated(&self, field: u64) -> Vec<&[u8]> {
         let found = self.strings.iter().filter(|(number, _)| *number == field);
-        found.map(|(_, value)| *value).collect()
+        found.map(|(_, value)| value.as_slice()).collect()
     }
 
     pub(super) fn text(&self, field: u64) -> String {
         String::from_utf8_lossy(self.repeated(field).pop().unwrap_or_default()).into_owned()
     }
 
-    pub(super) fn message(&self, field: u64) -> Result<Message<'a>, ClientError> {
+    pub(super) fn message(&self, field: u64) -> Result<Message, ClientError> {
         Message::parse(self.repeated(field).pop().unwrap_or_default())
     }
 
+    pub(super) fn messages(&self, field: u64) -> Result<Vec<Message>, ClientError> {
+        let encoded = self.repeated(field).into_iter();
+        encoded.map(Message::parse).collect()
+    }
+
     /// Returns the input that follows the field.
-    fn read_field(&mut self, input: &'a [u8]) -> Option<&'a [u8]> {
+    fn read_field<'a>(&mut self, input: &'a [u8]) -> Option<&'a [u8]> {
         let (tag, rest) = read_varint(input)?;
         let (value, rest) = read_varint(rest)?;
         match tag & 7 {
@@ -72,7 +77,7 @@ impl<'a> Message<'a> {
             }
             LENGTH_PREFIXED => {
                 let (string, rest) = rest.split_at_checked(usize::try_from(value).ok()?)?;
-                self.strings.push((tag >> 3, string));
+                self.strings.push((tag >> 3, string.to_vec()));
                 Some(rest)
             }
             _ => None,

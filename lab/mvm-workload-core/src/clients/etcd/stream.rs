@@ -1,5 +1,5 @@
 //! The kind `stream`: a stream is the changes of the keys with a prefix, an offset is a revision,
-//! and a subscription is a watch. It uses gRPC, on which an open watch takes further requests.
+//! and a subscription is a watch.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -7,12 +7,14 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
+    connection::Connection,
     grpc::{Channel, Rpc},
+    messages::{Condition, below, field, local, one, put, revision, then_put},
     protobuf::{Message, bytes, integer},
 };
 use crate::{
-    clients::{ClientError, deadline::Deadline},
-    protocol::ClientConfig,
+    clients::{ClientError, deadline::Deadline, text},
+    protocol::{Call, ClientConfig},
 };
 
 const POLL_WAIT: Duration = Duration::from_millis(500);
@@ -22,31 +24,47 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 const WATCHES_MAX: usize = 16;
 /// The value of a key that is written only to be deleted.
 const MARKER: &str = "marker";
+/// The number of sends between the creation and the deletion of a key, unless an episode draws it.
+const USUAL_AGE: u32 = 48;
 
-/// Field numbers of etcd's `rpc.proto` and `kv.proto`.
-mod field {
-    pub(super) const KEY: u64 = 1;
-    pub(super) const HEADER: u64 = 1;
-    pub(super) const HEADER_REVISION: u64 = 3;
-    pub(super) const RANGE_SERIALIZABLE: u64 = 7;
-    pub(super) const PUT_VALUE: u64 = 2;
-    pub(super) const DELETE_COUNT: u64 = 2;
-    pub(super) const TXN_SUCCESS: u64 = 2;
-    pub(super) const OPERATION_PUT: u64 = 2;
-    pub(super) const REQUEST_CREATE: u64 = 1;
-    pub(super) const REQUEST_PROGRESS: u64 = 3;
-    pub(super) const CREATE_RANGE_END: u64 = 2;
-    pub(super) const CREATE_START_REVISION: u64 = 3;
-    pub(super) const CREATE_PROGRESS_NOTIFY: u64 = 4;
-    pub(super) const WATCH_CREATED: u64 = 3;
-    pub(super) const WATCH_CANCELED: u64 = 4;
-    pub(super) const WATCH_COMPACT_REVISION: u64 = 5;
-    pub(super) const WATCH_CANCEL_REASON: u64 = 6;
-    pub(super) const WATCH_EVENTS: u64 = 11;
-    pub(super) const EVENT_IS_DELETE: u64 = 1;
-    pub(super) const EVENT_PAIR: u64 = 2;
-    pub(super) const PAIR_MOD_REVISION: u64 = 3;
-    pub(super) const PAIR_VALUE: u64 = 5;
+/// Causes one event, whose sort depends on the value, and returns its revision.
+pub(super) async fn send(
+    server: &mut Connection,
+    call: &Call,
+    deadline: Deadline,
+) -> Result<Value, ClientError> {
+    let (key, value) = (text(&call.key), &call.value);
+    let age = u64::from(if call.age == 0 { USUAL_AGE } else { call.age });
+    let (own_key, number) = (format!("{key}/{value}"), value.as_u64().unwrap_or(0));
+    let (method, request) = match number % 3 {
+        0 => ("KV/Put", put(&format!("{key}/latest"), value)),
+        1 => (
+            "KV/Txn",
+            [then_put("unwatched", value), then_put(&own_key, value)].concat(),
+        ),
+        _ => {
+            // The event of a deletion has only its key to name the value. Values count up, so this
+            // creates the key of a later deletion, and its own key unless an earlier send has.
+            let mut create = Condition::Created(0).on(&own_key);
+            create.extend(then_put(&own_key, MARKER));
+            if age >= 3 {
+                let later = format!("{key}/{}", number.saturating_add(age - age % 3));
+                let later = bytes(field::OPERATION_PUT, put(&later, MARKER));
+                create.extend(bytes(field::TXN_SUCCESS, &later));
+                create.extend(bytes(field::TXN_FAILURE, &later));
+            }
+            let created = server.ask("KV/Txn", &create, deadline).await;
+            created.map_err(ClientError::of_read)?;
+            ("KV/DeleteRange", one(&own_key))
+        }
+    };
+    let response = server.ask(method, &request, deadline).await?;
+    if method == "KV/DeleteRange" && response.integer(field::DELETE_COUNT) == 0 {
+        // The key was acknowledged and is gone, so its deletion is due at some revision. If
+        // watches lack it, the server has lost the write.
+        return Ok(Value::Null);
+    }
+    Ok(revision(&response)?.into())
 }
 
 /// A connection and its watches.
@@ -81,45 +99,6 @@ impl Streams {
 
     pub(super) fn is_closed(&mut self) -> bool {
         self.channel.is_closed()
-    }
-
-    /// Causes one event, whose sort depends on the value, and returns its revision.
-    pub(super) async fn send(
-        &self,
-        key: &str,
-        value: &Value,
-        deadline: Deadline,
-    ) -> Result<Value, ClientError> {
-        let (own_key, text) = (format!("{key}/{value}"), value.to_string());
-        let (method, request) = match value.as_u64().unwrap_or(0) % 3 {
-            0 => ("KV/Put", put(&format!("{key}/latest"), &text)),
-            1 => {
-                let puts = [put("unwatched", &text), put(&own_key, &text)];
-                let puts = puts.map(|put| bytes(field::OPERATION_PUT, put));
-                let puts = puts.map(|put| bytes(field::TXN_SUCCESS, put));
-                ("KV/Txn", puts.concat())
-            }
-            _ => return self.send_deletion(&own_key, deadline).await,
-        };
-        let response = deadline
-            .request(self.channel.unary(method, &request))
-            .await?;
-        Ok(revision(&Message::parse(&response)?)?.into())
-    }
-
-    async fn send_deletion(&self, key: &str, deadline: Deadline) -> Result<Value, ClientError> {
-        let (mark, delete) = (put(key, MARKER), bytes(field::KEY, key));
-        let marked = deadline.request(self.channel.unary("KV/Put", &mark)).await;
-        marked.map_err(ClientError::of_read)?;
-        let deleting = self.channel.unary("KV/DeleteRange", &delete);
-        let response = deadline.request(deleting).await?;
-        let response = Message::parse(&response)?;
-        if response.integer(field::DELETE_COUNT) == 0 {
-            // The key was acknowledged and is gone, so its deletion is due at some revision. If
-            // watches lack it, the server has lost the write.
-            return Ok(Value::Null);
-        }
-        Ok(revision(&response)?.into())
     }
 
     /// Returns what the watch of a subscription has received since its last poll.
@@ -163,9 +142,7 @@ impl Streams {
         // To etcd, revision 0 means the present.
         let from = request["from"].as_u64().unwrap_or(0).max(1);
         let create = [
-            bytes(field::KEY, format!("{key}/")),
-            // The character after the slash.
-            bytes(field::CREATE_RANGE_END, format!("{key}0")),
+            below(key),
             integer(field::CREATE_START_REVISION, from),
             integer(field::CREATE_PROGRESS_NOTIFY, 1),
         ];
@@ -180,11 +157,7 @@ impl Streams {
 
     /// Sends a read that needs no other server.
     async fn probe(&mut self) -> Result<(), ClientError> {
-        let read = [
-            bytes(field::KEY, "k0"),
-            integer(field::RANGE_SERIALIZABLE, 1),
-        ];
-        self.channel.unary("KV/Range", &read.concat()).await?;
+        self.channel.unary("KV/Range", &local(one("k0"))).await?;
         self.last_response = Instant::now();
         Ok(())
     }
@@ -228,7 +201,7 @@ fn add_items(response: &[u8], items: &mut Vec<Value>) -> Result<(), ClientError>
 }
 
 /// The offset and value of an event; `None` for a marker.
-fn item(event: &Message<'_>) -> Result<Option<Value>, ClientError> {
+fn item(event: &Message) -> Result<Option<Value>, ClientError> {
     let pair = event.message(field::EVENT_PAIR)?;
     let (key, value) = (pair.text(field::KEY), pair.text(field::PAIR_VALUE));
     let text = match event.integer(field::EVENT_IS_DELETE) {
@@ -238,15 +211,6 @@ fn item(event: &Message<'_>) -> Result<Option<Value>, ClientError> {
     };
     let value = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));
     Ok(Some(json!([pair.integer(field::PAIR_MOD_REVISION), value])))
-}
-
-fn put(key: &str, value: &str) -> Vec<u8> {
-    [bytes(field::KEY, key), bytes(field::PUT_VALUE, value)].concat()
-}
-
-fn revision(response: &Message<'_>) -> Result<u64, ClientError> {
-    let header = response.message(field::HEADER)?;
-    Ok(header.integer(field::HEADER_REVISION))
 }
 
 #[cfg(test)]

@@ -1,108 +1,81 @@
-//! The etcd client against a scripted gateway.
+//! The etcd client against scripted servers, in states that real ones rarely have.
 
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{
-    super::mock::{Mock, Reply, run},
-    *,
-};
+use hyper::Response;
+use tokio::net::TcpListener;
 
-/// A server without keys that commits everything, and passes on the transactions that write.
-async fn empty() -> (Mock, mpsc::Receiver<Value>) {
-    let (commits, received) = mpsc::channel();
-    let server = Mock::http(move |_, body| {
-        if body["compare"].is_array() {
-            commits.send(body).unwrap();
+use super::{super::mock::run, protobuf::bytes, *};
+
+/// Returns the address of a server that ends with the test. `script` gets all but its status.
+async fn server(
+    [id, leader, term]: [u64; 3],
+    script: impl Fn(Message) -> Result<Vec<u8>, String> + Copy + Send + Sync + 'static,
+) -> String {
+    let serve = move |socket| async move {
+        let mut calls = h2::server::handshake(socket).await.unwrap();
+        while let Some(Ok((mut request, mut reply))) = calls.accept().await {
+            tokio::spawn(async move {
+                let body = request.body_mut().data().await.unwrap().unwrap();
+                let result = if request.uri().path().ends_with(STATUS) {
+                    let header = bytes(1, integer(2, id));
+                    Ok([header, integer(4, leader), integer(6, term)].concat())
+                } else {
+                    script(Message::parse(&body[5..]).unwrap())
+                };
+                let mut head = Response::builder();
+                if let Err(why) = &result {
+                    head = head.header("grpc-status", 14).header("grpc-message", why);
+                }
+                let mut output = reply.send_response(head.body(()).unwrap(), false)?;
+                output.send_data(grpc::framed(&result.unwrap_or_default()), true)
+            });
         }
-        Reply::with(r#"{"succeeded":true}"#)
-    });
-    (server.await, received)
-}
-
-#[tokio::test]
-async fn accounts_are_filled_only_if_there_are_none() {
-    let (server, commits) = empty().await;
-    let mut etcd = Etcd::new(ClientConfig::at(DataModel::Bank, &[&server.address]));
-    assert_eq!(
-        run(&mut etcd, "setup", Value::Null).await,
-        Answer::ok(Value::Null)
-    );
-    let missing = ["accounts/a1", "accounts/a2"].map(is_missing);
-    assert_eq!(commits.try_recv().unwrap()["compare"], json!(missing));
-}
-
-#[tokio::test]
-async fn a_counter_starts_at_zero() {
-    let (server, commits) = empty().await;
-    let mut etcd = Etcd::new(ClientConfig::at(DataModel::Counter, &[&server.address]));
-    assert_eq!(
-        run(&mut etcd, "read", Value::Null).await,
-        Answer::ok(json!(0))
-    );
-    assert_eq!(
-        run(&mut etcd, "add", json!(3)).await,
-        Answer::ok(Value::Null)
-    );
-    let commit = commits.try_recv().unwrap();
-    assert_eq!(commit["success"], json!([put("k1", &json!(3))]));
-    assert_eq!(commit["compare"][0]["modRevision"], "0");
-}
-
-#[tokio::test]
-async fn a_transaction_reads_its_own_writes() {
-    let (server, commits) = empty().await;
-    let mut etcd = Etcd::new(ClientConfig::at(DataModel::RwRegister, &[&server.address]));
-    let parts = |read| {
-        json!([
-            ["r", "k2", null],
-            ["w", "k1", 7],
-            ["r", "k1", read],
-            ["w", "k1", 8]
-        ])
     };
-    assert_eq!(
-        run(&mut etcd, "txn", parts(Value::Null)).await,
-        Answer::ok(parts(json!(7)))
-    );
-    let commit = commits.try_recv().unwrap();
-    assert_eq!(commit["success"], json!([put("k1", &json!(8))]));
-    assert_eq!(commit["compare"].as_array().unwrap().len(), 2);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            tokio::spawn(serve(socket));
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_change_fails_only_if_it_was_not_proposed() {
+    let echo = |put: Message| Err(format!("etcdserver: {}", put.text(field::PUT_VALUE)));
+    let address = server([1; 3], echo).await;
+    let mut etcd = Etcd::new(ClientConfig::at(DataModel::Register, &[&address]));
+    for (error, end) in [
+        ("too many requests", protocol::Completion::Fail),
+        ("no leader", protocol::Completion::Info),
+        ("mvcc: database space exceeded", protocol::Completion::Info),
+    ] {
+        assert_eq!(run(&mut etcd, "store", error.into()).await.end, end);
+    }
 }
 
 #[tokio::test]
 async fn a_deposed_leader_is_not_named() {
-    let server = async |id: &str, leader: &str, term: &str| {
-        let status = json!({ "header": { "member_id": id }, "leader": leader, "raftTerm": term });
-        Mock::http(move |_, _| Reply::with(status.to_string())).await
-    };
-    let servers = [
-        server("7", "7", "2").await,
-        server("8", "9", "3").await,
-        server("9", "9", "3").await,
-    ];
-    let addresses = servers.each_ref().map(|server| server.address.as_str());
+    let servers = [[7, 7, 2], [8, 9, 3], [9, 9, 3]].map(|it| server(it, |_| Ok(Vec::new())));
+    let servers = futures_util::future::join_all(servers).await;
+    let addresses = Vec::from_iter(servers.iter().map(String::as_str));
     let mut etcd = Etcd::new(ClientConfig::at(DataModel::Register, &addresses));
-    for _ in 0..3 {
-        assert_eq!(
-            run(&mut etcd, "leader", Value::Null).await,
-            Answer::ok(json!("n3"))
-        );
-    }
-    assert_eq!(servers[2].connections(), 1);
+    assert_eq!(run(&mut etcd, "leader", Value::Null).await.value, "n3");
 }
 
 #[tokio::test]
 async fn a_learner_is_ready_when_it_has_a_write_of_the_leader() {
-    let leader =
-        Mock::http(|_, _| Reply::with(r#"{"header":{"member_id":"9"},"leader":"9"}"#)).await;
-    let mut local_reads = ["{}", r#"{"kvs":[{}]}"#].into_iter();
-    let learner = Mock::http(move |path, body| match path {
-        "/v3/kv/range" if body["serializable"] == true => Reply::with(local_reads.next().unwrap()),
-        "/v3/kv/range" => Reply::with(r#"{"error":"etcdserver: rpc not supported for learner"}"#),
-        _ => Reply::with("{}"),
-    })
-    .await;
-    let config = ClientConfig::at(DataModel::Register, &[&learner.address, &leader.address]);
+    static READS: AtomicUsize = AtomicUsize::new(0);
+    let script = |read: Message| match read.integer(field::RANGE_SERIALIZABLE) {
+        0 => Err(format!("etcdserver: {LEARNER_ERROR}")),
+        _ => Ok(bytes(field::RANGE_PAIRS, "").repeat(READS.fetch_add(1, Ordering::SeqCst))),
+    };
+    let learner = server([8, 9, 1], script).await;
+    let leader = server([9, 9, 1], |_| Ok(Vec::new())).await;
+    let config = ClientConfig::at(DataModel::Register, &[&learner, &leader]);
     let answer = run(&mut Etcd::new(config), "ready", Value::Null).await;
     assert_eq!(answer, Answer::ok(Value::Null));
+    assert_eq!(READS.load(Ordering::SeqCst), 2);
 }
