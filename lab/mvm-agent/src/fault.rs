@@ -30,6 +30,9 @@ pub fn is_plain(character: char) -> bool {
 pub enum Order {
     /// Sends a signal to the selected processes, and answers with them. Selecting none is an error.
     Signal(Selector, Signal),
+    /// The same for a kill or a stop, at the arrival of a byte on standard input. It prints one
+    /// empty line when it has found the processes, and another when they no longer run.
+    SignalOnCue(Selector, Signal),
     /// Sends a signal to those of these processes that still exist, and answers with them.
     SignalEach(Vec<ProcessId>, Signal),
     /// Logs the buffered output of all processes, and answers with the programs that had any.

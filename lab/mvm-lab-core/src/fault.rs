@@ -21,11 +21,13 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
 use mvm_text::{listed, quoted};
 use mvm_verdict::Code;
+use tokio::sync::watch;
 
 use crate::{
+    event::Event,
     failure::Failure,
     lab::Lab,
-    machine::{self, Hit, Machine, MachineError},
+    machine::{self, Cue, Hit, Machine, MachineError},
     network::NetworkError,
 };
 
@@ -93,6 +95,40 @@ impl Lab {
     /// Injects a fault, and returns the affected targets.
     #[boxed]
     pub async fn hit(&self, fault: Fault) -> Result<Hit, FaultError> {
+        self.hit_on_cue(fault, None).await
+    }
+
+    /// Injects faults of different machines at one moment, and records how far apart their signals
+    /// were. One that fails does not hold back the others.
+    #[boxed]
+    pub async fn inject_together(&self, faults: &[Fault]) -> Vec<Result<FaultId, FaultError>> {
+        // A crash first measures QEMU's memory. In virtual time, no machine runs meanwhile.
+        let mut holds = Vec::new();
+        for fault in faults {
+            if let Fault::Crash { machine } = fault
+                && !mvm_clock::is_simulated()
+                && let Ok(machine) = self.find(machine)
+            {
+                holds.extend(machine.qemu().await.running().map(|it| it.brake().hold()));
+            }
+        }
+        let hits = watch::Sender::new(Vec::new());
+        let injections = Vec::from_iter(faults.iter().map(|fault| {
+            let is_signal = matches!(fault, Fault::Kill { .. } | Fault::StopProcess { .. });
+            let cue = (is_signal && faults.len() > 1).then(|| Cue::new(&hits));
+            self.hit_on_cue(fault.clone(), cue)
+        }));
+        let results = join_all(injections).await.into_iter();
+        drop(holds);
+        if let [first, .., last] = hits.borrow()[..] {
+            let spread_ms = (last - first).as_millis();
+            let text = format!("the machines confirmed their signals {spread_ms} ms apart");
+            self.common.recorder.record(Event::Note { text });
+        }
+        results.map(|hit| Ok(hit?.injected.id)).collect()
+    }
+
+    async fn hit_on_cue(&self, fault: Fault, cue: Option<Cue>) -> Result<Hit, FaultError> {
         fault.validate()?;
         if let Fault::Network { fault, segment } = fault {
             return Ok(self.network().view(segment)?.inject(fault)?.into());
@@ -100,7 +136,7 @@ impl Lab {
         let names: BTreeSet<&String> = fault.machines().iter().collect();
         let machines = names.into_iter().map(|name| self.find(name));
         let machines: Vec<&Machine> = machines.collect::<Result<_, _>>()?;
-        Ok(machine::inject(&machines, fault).await?)
+        Ok(machine::inject(&machines, fault, cue).await?)
     }
 
     /// Ends one fault, and leaves all others in force. Reverting a crash or a power loss starts its

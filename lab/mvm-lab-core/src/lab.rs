@@ -310,7 +310,7 @@ impl Lab {
             what: "cut the power of",
             why: why.to_string(),
         })?;
-        match machine::inject(&targets, fault).await {
+        match machine::inject(&targets, fault, None).await {
             Ok(_) | Err(MachineError::Off { .. }) => Ok(()),
             Err(error) => Err(error),
         }

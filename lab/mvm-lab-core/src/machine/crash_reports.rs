@@ -115,7 +115,7 @@ impl Machine {
         if let Ok(pid) = name.parse() {
             return Ok(pid);
         }
-        match &self.signal(what, name, Signal::None).await?.processes[..] {
+        match &self.signal(what, name, Signal::None, None).await?.processes[..] {
             [one] => Ok(one.pid),
             all => {
                 let ids = mvm_text::listed(all.iter().map(|it| it.pid));

@@ -17,6 +17,7 @@ use std::{
 use mvm_lab_core::{
     checkpoint::{CheckpointError, WallClock},
     ensure,
+    fault::Fault,
     lab::Lab,
     machine::MachineError,
     scenario::{Failure, Outcome, Run},
@@ -80,6 +81,41 @@ async fn a_qemu_that_dies_is_no_machine_that_stays_on(lab: &Lab) -> Outcome {
 fn a_machine_that_does_not_pause() {
     check("no-pause", two_machines(MemoryPlan::Own), |run| {
         Box::pin(a_qemu_that_hangs_is_named_and_disturbs_nobody(run))
+    });
+}
+
+async fn kill_together(run: &Run) -> Outcome {
+    run.lab.start_all().await?;
+    for machine in run.machines() {
+        machine
+            .succeed("tail -f /dev/null >/dev/null 2>&1 &")
+            .await?;
+        machine.wait_until_succeeds("pidof tail", ALLOWED).await?;
+    }
+    let kills = ["node1", "node2", "unknown"].map(|machine| Fault::Kill {
+        machine: machine.into(),
+        process: "tail".into(),
+    });
+    let (node1, pid) = (run.machine("node1"), run.machine("node2").pid().await?);
+    signal("STOP", pid);
+    let (results, waited) = tokio::join!(run.lab.inject_together(&kills), async {
+        let waits = "grep -qs 'SignalOn[C]ue' /proc/*/cmdline && pidof tail";
+        let waited = node1.wait_until_succeeds(waits, ALLOWED).await;
+        signal("CONT", pid);
+        waited
+    });
+    waited?;
+    ensure!(matches!(results[..], [Ok(_), Ok(_), Err(_)]), "{results:?}");
+    for machine in run.machines() {
+        machine.wait_until_succeeds("! pidof tail", ALLOWED).await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_kill_of_several_machines_waits_for_the_slowest() {
+    check("together", two_machines(MemoryPlan::Own), |run| {
+        Box::pin(kill_together(run))
     });
 }
 

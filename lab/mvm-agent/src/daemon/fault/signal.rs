@@ -1,6 +1,6 @@
 //! Sends signals to processes, and waits for their effect.
 
-use std::io;
+use std::io::{self, Read, Write};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -17,10 +17,25 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 /// Bounds the search if another process starts selected ones all the time.
 const ROUNDS_MAX: usize = 8;
 
-/// Sends a signal to the selected processes, and returns them.
-pub(super) fn selected(selector: &Selector, signal: Signal) -> io::Result<Vec<ProcessId>> {
+/// Finds the selected processes, stops them when the host says so, and returns them.
+pub(super) fn stop_on_cue(selector: &Selector) -> io::Result<Vec<ProcessId>> {
+    // Otherwise a busy server runs first.
+    let _ = system::setpriority_process(None, -20);
+    let found = selected(selector, Signal::None, Vec::new())?;
+    writeln!(io::stdout())?;
+    io::stdin().read_exact(&mut [0])?;
+    let stopped = send(&found, Signal::Stop);
+    let _ = writeln!(io::stdout());
+    Ok(stopped)
+}
+
+/// Sends a signal to the selected processes and to those `found` before, and returns them.
+pub(super) fn selected(
+    selector: &Selector,
+    signal: Signal,
+    mut found: Vec<ProcessId>,
+) -> io::Result<Vec<ProcessId>> {
     let stops = matches!(signal, Signal::Kill | Signal::Stop);
-    let mut found = Vec::new();
     // Processes are stopped until no new one appears, so that a child that was just forked does not escape. Those that are
     // to be killed then have no time to react to each other's end.
     for _ in 0..ROUNDS_MAX {

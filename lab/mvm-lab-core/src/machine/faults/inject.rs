@@ -8,6 +8,7 @@ use mvm_agent::{
 use mvm_fault_core::{Fault, FaultId};
 
 use super::{
+    cue::Cue,
     disks::{io_errors, likelihood},
     power::lose_power,
     state::{DiskSetting, FaultTarget, MachineSetting, SavedFaults},
@@ -35,7 +36,11 @@ impl From<InjectedFault> for Hit {
 
 /// Injects a valid fault into its machines, which are sorted by name. There is at least one.
 #[boxed]
-pub(crate) async fn inject(machines: &[&Machine], fault: Fault) -> Result<Hit, MachineError> {
+pub(crate) async fn inject(
+    machines: &[&Machine],
+    fault: Fault,
+    cue: Option<Cue>,
+) -> Result<Hit, MachineError> {
     let machine = machines[0];
     let id = machine.common.recorder.next_fault_id();
     machine.recorder().activity().announce(id, &fault);
@@ -80,8 +85,10 @@ pub(crate) async fn inject(machines: &[&Machine], fault: Fault) -> Result<Hit, M
                 .set_in_guest(new, memory, machine.apply_memory())
                 .await?;
         }
-        Fault::Kill { process, .. } => answer = machine.kill_processes(new, process).await?,
-        Fault::StopProcess { process, .. } => answer = machine.stop_processes(new, process).await?,
+        Fault::Kill { process, .. } => answer = machine.kill_processes(new, process, cue).await?,
+        Fault::StopProcess { process, .. } => {
+            answer = machine.stop_processes(new, process, cue).await?
+        }
         Fault::RestartService { service, .. } => machine.restart(new, service).await?,
         Fault::DiskErrors {
             disk,
@@ -142,7 +149,7 @@ impl Machine {
         let fault = fault(self.name().to_owned());
         let checked = fault.validate();
         checked.map_err(|why| self.impossible("inject a fault into", why.to_string()))?;
-        inject(&[self], fault).await
+        inject(&[self], fault, None).await
     }
 
     /// Ends a fault, if it is one of this machine and has not ended.

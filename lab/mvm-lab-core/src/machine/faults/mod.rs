@@ -8,6 +8,7 @@
 mod cable;
 mod clock;
 mod cpu;
+mod cue;
 mod disks;
 mod files;
 mod guard;
@@ -28,6 +29,7 @@ pub use self::{
 };
 pub(crate) use self::{
     cpu::CpuLimiter,
+    cue::Cue,
     disks::watch,
     inject::inject,
     state::{MachineFaults, SavedFaults},

@@ -8,7 +8,7 @@ use mvm_fault_core::Fault;
 use mvm_text::{counted, listed, quoted};
 use mvm_topology::JOURNAL;
 
-use super::state::MachineSetting;
+use super::{cue::Cue, state::MachineSetting};
 use crate::{
     event::InjectedFault,
     ledger::EventSubject,
@@ -95,8 +95,11 @@ impl Machine {
         &self,
         new: &InjectedFault,
         name: &str,
+        cue: Option<Cue>,
     ) -> Result<Answer, MachineError> {
-        let killed = self.signal("kill processes on", name, Signal::Kill).await?;
+        let killed = self
+            .signal("kill processes on", name, Signal::Kill, cue)
+            .await?;
         self.forget_stops(|process| killed.processes.contains(process));
         self.record_fault(with_count(new, &killed), EventSubject::Instant(new));
         Ok(killed)
@@ -106,9 +109,12 @@ impl Machine {
         &self,
         new: &InjectedFault,
         name: &str,
+        cue: Option<Cue>,
     ) -> Result<Answer, MachineError> {
         let _gate = self.gates.fault.lock().await;
-        let stopped = self.signal("stop processes on", name, Signal::Stop).await?;
+        let stopped = self
+            .signal("stop processes on", name, Signal::Stop, cue)
+            .await?;
         let processes = stopped.processes.iter().copied();
         self.state
             .lock()
@@ -180,13 +186,18 @@ impl Machine {
         what: &'static str,
         name: &str,
         signal: Signal,
+        cue: Option<Cue>,
     ) -> Result<Answer, MachineError> {
         let selector = Selector {
             name: name.to_owned(),
             unit: self.resolve(name),
             services: self.service_groups().await?,
         };
-        self.order(what, &Order::Signal(selector, signal)).await
+        let Some(cue) = cue else {
+            return self.order(what, &Order::Signal(selector, signal)).await;
+        };
+        let order = Order::SignalOnCue(selector, signal);
+        self.order_on_cue(what, &order, cue).await
     }
 
     /// Returns the process group of each service of the topology that was started.
