@@ -65,7 +65,7 @@ pub(crate) const REDIS: EmbeddedTest = shipped!(
 );
 
 /// The folders of `scenarios/` that run by name.
-pub(crate) const SCENARIOS: [EmbeddedTest; 17] = [
+pub(crate) const SCENARIOS: [EmbeddedTest; 19] = [
     REDIS,
     ETCD,
     POSTGRESQL,
