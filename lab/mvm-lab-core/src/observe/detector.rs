@@ -477,6 +477,12 @@ impl IncidentDetector {
         if self.log.is_trouble(&new) {
             self.settle_crashes(Duration::MAX);
         }
+        let mut traces = self
+            .machines
+            .get(&new.machine)
+            .into_iter()
+            .flat_map(|it| &it.traces);
+        new.is_traced = traces.any(|it| (it.0..=it.1.unwrap_or(u64::MAX)).contains(&new.at_ms));
         // The lab knows no ports of a script's services, and may not see them start again.
         if new.is_provisional && !new.is_excused && self.log.phase != Phase::Script {
             let service = new.service.as_deref().unwrap_or_default();
@@ -486,12 +492,6 @@ impl IncidentDetector {
             new.kind = IncidentKind::Exit;
             new.status += " at its start";
         }
-        let mut traces = self
-            .machines
-            .get(&new.machine)
-            .into_iter()
-            .flat_map(|it| &it.traces);
-        new.is_traced = traces.any(|it| (it.0..=it.1.unwrap_or(u64::MAX)).contains(&new.at_ms));
         self.log.add(new);
     }
 }

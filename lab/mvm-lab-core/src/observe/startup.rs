@@ -143,9 +143,9 @@ impl Startups {
             .entry(service)
             .filter(|it| it.port.is_some() && it.listening.is_none());
         if let Some(own) = own {
-            own.crash
-                .get_or_insert(Incident { count: 0, ..crash })
-                .count += 1;
+            let first = own.crash.get_or_insert(Incident { count: 0, ..crash });
+            first.count += 1;
+            first.is_traced &= crash.is_traced;
         }
     }
 

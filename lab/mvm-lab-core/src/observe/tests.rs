@@ -103,6 +103,16 @@ fn a_crash_under_a_tracer_fails_only_if_it_recurs_without_it() {
     check("", &[Tracing, Traced, kill, start, ABORT], "Crash!");
     check("", &[Tracing, Tracing, Traced, kill, start, ABORT], "Crash");
     check("", &[ABORT, Tracing], "Crash!");
+    let end = ending(PYTHON, Code(1));
+    for (between, fails) in [(&[start][..], false), (&[Traced, start], true)] {
+        let mut detector = detector("");
+        detector.machine("a").startups.set_port("db", Some(80));
+        feed(
+            &mut detector,
+            &[&[Tracing, start][..], &end, between, &end].concat(),
+        );
+        assert_eq!(detector.log.incidents.iter().any(|it| it.fails), fails);
+    }
 }
 
 #[test]

@@ -101,8 +101,8 @@ impl PlannedFault {
 /// Decides which faults of a run are aimed.
 pub(crate) struct AimPlanner {
     pub(crate) random: Rng,
-    /// Whether the last fault of each kind was aimed.
-    turns: BTreeMap<NemesisKind, bool>,
+    /// Whether the last fault of each kind was aimed, without and with a trigger of its own.
+    turns: BTreeMap<(NemesisKind, bool), bool>,
 }
 
 impl AimPlanner {
@@ -113,6 +113,12 @@ impl AimPlanner {
         }
     }
 
+    /// An aim replaces a fault's own trigger, which a short run may have only once.
+    pub(crate) fn keep_first_triggers(&mut self) {
+        self.turns
+            .extend(AIMED_KINDS.map(|kind| ((kind, true), true)));
+    }
+
     /// Aims every second kill and power loss of a sorted schedule that `is_traceable`.
     pub(crate) fn mark(
         &mut self,
@@ -121,7 +127,8 @@ impl AimPlanner {
         is_traceable: impl Fn(&PlannedFault) -> bool,
     ) {
         let mut busy_until_ms = None;
-        for fault in schedule {
+        let mut faults = schedule.iter_mut().peekable();
+        while let Some(fault) = faults.next() {
             // It is timed for an election or an operation, which a wait would let pass.
             let is_timed = Some(fault.at_ms) <= busy_until_ms;
             if fault.action.layer() != FaultLayer::Degradation || fault.action.has_steps() {
@@ -133,7 +140,8 @@ impl AimPlanner {
             if !AIMED_KINDS.contains(&kind) || is_unfit || !is_traceable(fault) {
                 continue;
             }
-            let is_aimed = self.turns.entry(kind).or_insert(self.random.bool());
+            let turn = (kind, fault.on_acknowledgement || !fault.again.is_empty());
+            let is_aimed = self.turns.entry(turn).or_insert(self.random.bool());
             *is_aimed = !*is_aimed;
             if !*is_aimed {
                 continue;
@@ -144,7 +152,9 @@ impl AimPlanner {
             } else {
                 fault.aim_during(Activity::Work);
             }
-            if !is_timed && !fault.until_failover && self.random.bool() {
+            // The rest of its burst relies on the machines that it spares.
+            let is_last = faults.peek().is_none_or(|next| next.at_ms > fault.end_ms());
+            if is_last && !is_timed && !fault.until_failover && self.random.bool() {
                 fault.widen(&shape.sites);
             }
         }
@@ -186,6 +196,21 @@ mod tests {
     use crate::faults::Planner;
 
     #[test]
+    fn an_only_trigger_and_the_victims_of_a_window_are_kept() {
+        let names = ["a", "b", "c"].map(String::from);
+        let shape = Shape::uniform(&names, &[Kill, Power], Duration::from_secs(5));
+        let fault =
+            |kind| PlannedFault::new(Action::taking_out(kind), Target::One, names[..1].into());
+        for seed in 0..32 {
+            let (mut planner, mut schedule) = (AimPlanner::new(seed), [Kill, Power].map(fault));
+            schedule[1].on_acknowledgement = true;
+            planner.keep_first_triggers();
+            planner.mark(&mut schedule, &shape, |_| true);
+            assert_eq!((schedule[0].target, &schedule[1].aim), (Target::One, &None));
+        }
+    }
+
+    #[test]
     fn half_of_the_kills_and_power_losses_are_aimed_within_the_limits() {
         let (names, every) = (["a", "b", "c"].map(String::from), Duration::from_secs(5));
         let mut shape = Shape::uniform(&names, &[Kill, Power, Crash], every);
@@ -198,7 +223,10 @@ mod tests {
         for (kind, halves) in [(Kill, 1), (Power, 1), (Crash, 0)] {
             let all = schedule.iter().filter(|it| it.action.kind() == kind);
             let aimed = all.clone().filter(|it| it.aim.is_some()).count();
-            assert!((2 * aimed).abs_diff(halves * all.count()) <= 1, "{kind}");
+            assert!(
+                (2 * aimed).abs_diff(halves * all.count()) <= 2 * halves,
+                "{kind}"
+            );
         }
         assert!(schedule.iter().all(|it| shape.sites.allow(it)));
         assert!(

@@ -62,8 +62,12 @@ impl Nemesis<'_> {
     pub(crate) fn begin_aiming(&mut self, episode: Option<&Episode>, time: Duration) {
         let so_far = time.saturating_mul(episode.map_or(1, |it| it.part.saturating_add(1)));
         let aims = self.section.aim.unwrap_or(so_far >= TIME_MIN);
+        let mut planner = AimPlanner::new(episode.map_or(self.record.seed, Episode::turn));
+        if episode.is_none_or(|it| it.part == 0) {
+            planner.keep_first_triggers();
+        }
         self.aiming = (aims && self.origin != Origin::Replay).then(|| Aiming {
-            planner: AimPlanner::new(episode.map_or(self.record.seed, Episode::turn)),
+            planner,
             inherited: episode.map(|it| it.points.clone()).unwrap_or_default(),
             bursts_left: 2 * millis(time).div_ceil(millis(self.shape.every).max(1)),
         });
@@ -117,18 +121,15 @@ impl Nemesis<'_> {
         let mut bursts = Vec::from_iter(bursts.into_iter().flatten());
         bursts.retain(|[_, fault]| !self.traffic.is_gated(fault));
         let cheapest = &bursts.first()?[1];
-        let is_slow = self.shape.weights.is_slow(NemesisKind::Power) && cheapest.action.reboots();
+        let boots_slowly = self.shape.weights.is_slow(NemesisKind::Power);
+        let is_slow = boots_slowly && cheapest.action.reboots();
         let known = table.get(&role, cheapest.aims_during()?);
         let place = match known.is_none_or(|set| set.has_untried() && !is_slow) {
             true => 0,
             false if last < self.worked_after => return None,
             false => aiming.planner.random.usize(0..6),
         };
-        let affordable = if self.shape.weights.is_slow(NemesisKind::Power) {
-            1
-        } else {
-            2
-        };
+        let affordable = if boots_slowly { 1 } else { 2 };
         let burst = bursts.into_iter().take(affordable).nth(place)?;
         aiming.bursts_left -= 1;
         Some(burst)
@@ -153,7 +154,11 @@ impl Nemesis<'_> {
             (Some(Activity::Recovery), Action::Kill) => {
                 return Approach::Ready(self.attach(fault, &machine).await);
             }
-            (None | Some(Activity::Recovery), _) => return Approach::Ready(None),
+            // A branch that replaces the later faults chooses no targets, and must keep this one.
+            (None | Some(Activity::Recovery), _) => {
+                fault.aim = self.with_target(fault, &machine);
+                return Approach::Ready(None);
+            }
             (Some(Activity::Work), _) => {
                 let role = self.role(fault, &machine);
                 if self
@@ -260,8 +265,7 @@ impl Nemesis<'_> {
     }
 
     async fn attach(&mut self, fault: &PlannedFault, machine: &str) -> Option<Box<AimedTrace>> {
-        let mut aim = fault.aim.clone()?;
-        aim.target = aim.target.or_else(|| self.choose(fault, machine));
+        let aim = self.with_target(fault, machine)?;
         let from = match aim.during {
             Activity::Recovery => TraceFrom::NextStart,
             Activity::Work | Activity::Operation(_) => TraceFrom::Now,
@@ -279,6 +283,12 @@ impl Nemesis<'_> {
             machine,
             aim,
         }))
+    }
+
+    fn with_target(&mut self, fault: &PlannedFault, machine: &str) -> Option<Aim> {
+        let mut aim = fault.aim.clone()?;
+        aim.target = aim.target.or_else(|| self.choose(fault, machine));
+        Some(aim)
     }
 
     fn choose(&mut self, fault: &PlannedFault, machine: &str) -> Option<TraceTarget> {

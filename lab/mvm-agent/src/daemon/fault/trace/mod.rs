@@ -19,12 +19,15 @@ use super::process::{Status, status_field};
 use crate::daemon::sys::{self, Resume};
 use crate::trace::{FilePoint, TraceOrder, TraceReport};
 
-/// Random names without digits would give points without end.
-const POINTS_MAX: usize = 512;
+/// A report must fit into its pipe, because the daemon that reads it may wait for the tracer.
+const POINTS_BYTES_MAX: usize = 48 << 10;
+/// The JSON around the file of a point.
+const POINT_BYTES: usize = 40;
 const CALL_STOP: i32 = libc::SIGTRAP | 0x80;
 
 struct Progress {
     points: BTreeMap<FilePoint, u64>,
+    bytes: usize,
     hit: Option<String>,
 }
 
@@ -32,14 +35,18 @@ impl Progress {
     fn lock() -> MutexGuard<'static, Progress> {
         static PROGRESS: Mutex<Progress> = Mutex::new(Progress {
             points: BTreeMap::new(),
+            bytes: 0,
             hit: None,
         });
         PROGRESS.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn count(&mut self, point: FilePoint) {
-        if self.points.len() < POINTS_MAX || self.points.contains_key(&point) {
-            *self.points.entry(point).or_default() += 1;
+        if let Some(count) = self.points.get_mut(&point) {
+            *count += 1;
+        } else if self.bytes < POINTS_BYTES_MAX {
+            self.bytes += POINT_BYTES + point.file.len();
+            self.points.insert(point, 1);
         }
     }
 
