@@ -23,7 +23,7 @@ pub struct VolumeLink {
 }
 
 impl VolumeLink {
-    /// Begins a guest's message with a line of `/proc` about a watch or a lock.
+    /// Begins a guest's message about a watch or a lock: a line as in `fdinfo`. A `-` retracts it.
     pub const DESCRIPTOR: &[u8] = b"proc";
     /// The first byte of a host's message that goes to the kernel at once.
     pub const IMMEDIATE: u8 = 0;

@@ -53,8 +53,8 @@ pub(super) struct VolumeGuest {
     pub(super) observations: Vec<(Observation, String)>,
     pub(super) link: VolumeLink,
     handles: BTreeMap<u64, OpenFile>,
-    /// The watches and directory locks that it has ever reported.
-    descriptors: BTreeSet<(u64, unseen::Descriptor)>,
+    /// The watches and directory locks that it has ever reported, and how often.
+    descriptors: BTreeMap<(u64, unseen::Descriptor), u64>,
     /// The machines with which it has exchanged messages about sockets.
     peers: BTreeSet<BootId>,
     /// Changes whenever the machine stops.

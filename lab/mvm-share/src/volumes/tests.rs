@@ -374,6 +374,25 @@ fn watches_and_copies_miss_only_later_changes_of_others() {
 }
 
 #[test]
+fn an_ended_watch_counts_in_a_failure_unless_it_was_retracted() {
+    for (signs, expected) in [(&["", "-"][..], 0), (&["", "", "-"], 1)] {
+        let (_folder, volumes, [mut a, mut b]) = two_kernels();
+        for sign in signs {
+            let line = format!("{sign}inotify wd:0 ino:{:x} sdev:0 mask:2", a.node);
+            a.link
+                .push([VolumeLink::DESCRIPTOR, line.as_bytes()].concat());
+        }
+        a.write(0, b"own").unwrap();
+        b.write(0, b"missed").unwrap();
+        let counts = [false, true].map(|has_failed| {
+            volumes.check_descriptors(&[], has_failed);
+            volumes.observations(0).len()
+        });
+        assert_eq!(counts, [0, expected]);
+    }
+}
+
+#[test]
 fn locks_of_a_directory_conflict_between_machines() {
     for (kind, other, expected) in [("READ", 1, 0), ("WRITE", 0, 0), ("WRITE", 1, 1)] {
         let (_folder, volumes, _) = two_kernels();

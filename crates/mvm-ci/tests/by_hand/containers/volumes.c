@@ -18,10 +18,8 @@ int main(int argc, char **argv) {
         assert(!flock(open(argv[2], O_RDONLY), LOCK_EX));
         return fork() ? 0 : pause();
     }
-    if (IS("lock-briefly"))
-        return flock(open(argv[2], O_RDONLY), LOCK_EX) || creat("/v/f", 0666) < 0;
-    if (IS("watch-briefly"))
-        return inotify_add_watch(inotify_init(), argv[2], IN_CREATE) < 0 || sleep(2);
+    if (IS("lock-briefly")) return flock(open(argv[2], O_RDONLY), LOCK_EX);
+    if (IS("watch-briefly")) return inotify_add_watch(inotify_init(), argv[2], IN_CREATE) < 0;
     int file = open(argv[2], O_RDWR | O_CREAT, 0666);
     assert(file >= 0);
     if (IS("try")) return lockf(file, F_TLOCK, 0) && flock(file, LOCK_EX | LOCK_NB);

@@ -58,13 +58,20 @@ fn watches_and_locks_that_have_ended_make_a_failure_unknown() {
 volumes: { v: {} }",
     );
     let script = "start_all()
-a.succeed('probe watch-briefly /v && probe lock-briefly /v && rm /v/f')
-b.succeed('probe lock-briefly /v')
+a.succeed('probe watch-briefly /v && probe lock-briefly /v')
+b.succeed('probe lock-briefly /v && touch /v/f')
 a.crash()
 assert False";
     project.write("test.py", script);
     let said = project.check(&["test", "."], 3);
     assert_has(&said, &["a watches ", "both locked the directory"]);
+    // A listing is no lock, and the way to a watch is not watched.
+    let harmless = script.replace("probe lock-briefly", "ls").replace(
+        "probe watch-briefly /v",
+        "mkdir /v/d && probe watch-briefly /v/d",
+    );
+    project.write("test.py", &harmless);
+    project.check(&["test", "."], 1);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use super::{
-    Desk, fuse, mount_anew, sockets::SocketRelay, spawn_with_our_priority, unseen::Sampler,
+    Desk, fuse, mount_anew, sockets::SocketRelay, spawn_with_our_priority, unseen::DescriptorTracer,
 };
 use crate::container::{SHARED_VOLUMES, SocketMessage, VolumeLink, invalidation};
 
@@ -22,7 +22,7 @@ pub(super) struct VolumeMount {
     outbox: Receiver<Vec<u8>>,
     sockets: Sender<Vec<u8>>,
     socket_desk: Arc<Desk>,
-    sampler: Sampler,
+    descriptors: DescriptorTracer,
 }
 
 struct OrderedWrite {
@@ -51,7 +51,7 @@ impl VolumeMount {
         let ((sockets, inbox), socket_desk) = (channel(), Arc::new(Desk::new()?));
         let (kernel, own, relay) = (device.try_clone()?, Arc::clone(&socket_desk), send.clone());
         spawn_with_our_priority(move || SocketRelay::run(kernel, &own.news, &inbox, &relay))?;
-        let sampler = Sampler::new(send.clone())?;
+        let descriptors = DescriptorTracer::new(send.clone());
         let mut kernel = device.try_clone()?;
         spawn_with_our_priority(move || {
             for OrderedWrite { message, unlock } in writes {
@@ -67,12 +67,14 @@ impl VolumeMount {
             outbox,
             sockets,
             socket_desk,
-            sampler,
+            descriptors,
         })
     }
 
     pub(super) fn take_request(&mut self, request: Vec<u8>) {
-        self.sampler.note(&request, &mut self.link);
+        if let Some(line) = self.descriptors.note_request(&request) {
+            self.link.push(line);
+        }
         if let Some(node) = fuse::unlocked_node(&request) {
             // The lock's next holder must see what was written through mappings.
             self.write_in_order(invalidation(node), Some(request));
@@ -90,8 +92,13 @@ impl VolumeMount {
             Some([VolumeLink::ORDERED, message @ ..]) => {
                 self.write_in_order(message.to_vec(), None)
             }
-            // The caller may have been killed.
-            Some([_, message @ ..]) => drop(self.device.write_all(message)),
+            Some([_, message @ ..]) => {
+                if let Some(line) = self.descriptors.note_reply(message) {
+                    self.link.push(line);
+                }
+                // The caller may have been killed.
+                let _ = self.device.write_all(message);
+            }
             Some([]) | None => {}
         }
     }

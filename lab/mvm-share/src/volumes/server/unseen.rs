@@ -1,6 +1,6 @@
 //! Finds the changes that a watch or a copy has missed, and conflicting locks of directories.
 //!
-//! FUSE reports neither watches nor such locks, so they come from the guests' `fdinfo` files.
+//! FUSE reports neither watches nor such locks, so they come from `fdinfo` files and the agents.
 
 use super::{Call, FuseOperation, HANDLES_MAX, MachineId, Observation, VolumeServer};
 
@@ -32,9 +32,17 @@ fn parse(line: &str) -> Option<(u64, Descriptor)> {
 impl VolumeServer {
     pub(in crate::volumes) fn note_descriptor(&mut self, machine: MachineId, line: &[u8]) {
         let known = &mut self.guests[machine].descriptors;
-        if known.len() < HANDLES_MAX {
-            known.extend(parse(&String::from_utf8_lossy(line)));
+        let line = String::from_utf8_lossy(line);
+        let Some(key) = parse(line.trim_start_matches('-')) else {
+            return;
+        };
+        if known.len() >= HANDLES_MAX && !known.contains_key(&key) {
+            // No node has this number, so the watch counts as having missed a removal.
+            known.insert((0, Descriptor::Watch { mask: REMOVAL }), 1);
+            return;
         }
+        let count = known.entry(key).or_default();
+        *count = count.saturating_add_signed(if line.starts_with('-') { -1 } else { 1 });
     }
 
     /// Returns the nodes for which an operation causes events if it succeeds.
@@ -82,7 +90,8 @@ impl VolumeServer {
         let mut locks = Vec::new();
         let mut all = Vec::from_iter(lines.iter().filter_map(|it| Some((it.0, parse(&it.1)?))));
         for (machine, guest) in self.guests.iter().enumerate().filter(|_| has_failed) {
-            all.extend(guest.descriptors.iter().map(|it| (machine, *it)));
+            let reported = guest.descriptors.iter().filter(|(_, count)| **count > 0);
+            all.extend(reported.map(|(it, _)| (machine, *it)));
         }
         for (machine, (node, descriptor)) in all {
             let call = Call {
@@ -110,9 +119,10 @@ impl VolumeServer {
             }
         }
         for (one, _) in locks.iter().filter(|(_, is_exclusive)| *is_exclusive) {
+            // Node 0 stands for locks that an agent has missed.
             if locks
                 .iter()
-                .any(|(it, _)| it.node == one.node && it.machine != one.machine)
+                .any(|(it, _)| [it.node, 0].contains(&one.node) && it.machine != one.machine)
             {
                 self.observe(*one, Observation::FolderLock);
             }
