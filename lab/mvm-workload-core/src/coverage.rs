@@ -131,6 +131,12 @@ impl Coverage {
         self.faults.retain(|count| !count.targets.is_empty());
     }
 
+    /// Takes all faults back, so that a hunt must repeat them.
+    pub(crate) fn discount_faults(&mut self) {
+        self.faults.iter_mut().for_each(|it| it.targets.clear());
+        self.system.discount_all();
+    }
+
     pub(crate) fn count_hit(&mut self, fault: &PlannedFault, sites: &Sites) {
         let kind = fault.action.kind();
         self.count_fault(kind, fault.target);
@@ -429,6 +435,18 @@ mod tests {
         episode.count_opening_fault(NemesisKind::Partition);
         hunt.add(&serde_json::from_str(&serde_json::to_string(&episode).unwrap()).unwrap());
         assert!(hunt.to_string().contains("first leader: partition (1)"));
+        assert_eq!(hunt.missing_faults(), [NemesisKind::Partition]);
+    }
+
+    #[test]
+    fn another_episode_does_not_cover_discounted_faults() {
+        let [mut hung, mut hunt] = [NemesisKind::Partition, NemesisKind::Cpu].map(|kind| {
+            let mut episode = Coverage::default();
+            episode.count_fault(kind, Target::One);
+            episode
+        });
+        hung.discount_faults();
+        hunt.add(&hung);
         assert_eq!(hunt.missing_faults(), [NemesisKind::Partition]);
     }
 

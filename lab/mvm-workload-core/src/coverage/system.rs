@@ -113,6 +113,11 @@ impl SystemCoverage {
         }
     }
 
+    pub(super) fn discount_all(&mut self) {
+        self.roles.values_mut().for_each(BTreeMap::clear);
+        self.hits.values_mut().for_each(|count| *count = 0);
+    }
+
     pub(super) fn has_discounted(&self, kind: NemesisKind) -> bool {
         self.discounted.iter().any(|(_, other)| *other == kind)
     }
