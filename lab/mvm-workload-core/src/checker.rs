@@ -73,6 +73,8 @@ pub struct HistoryChecker {
     /// The events since.
     new: Vec<Event>,
     count: u64,
+    /// The value of `count` at the last round.
+    checked: u64,
     bytes: usize,
     /// The first violation.
     violation: Option<HistoryVerdict>,
@@ -103,6 +105,7 @@ impl HistoryChecker {
             shared: Vec::new(),
             new: Vec::new(),
             count: 0,
+            checked: 0,
             bytes: 0,
             violation: None,
         }
@@ -205,7 +208,8 @@ impl HistoryChecker {
         // Without real time, a write that is still to come may explain any read of a register.
         let is_premature = self.settings.level == Level::Sequential
             && matches!(self.settings.model, DataModel::Register | DataModel::Kv);
-        if is_premature || self.online.is_some() || self.has_violation() || self.new.is_empty() {
+        let is_checked = std::mem::replace(&mut self.checked, self.count) == self.count;
+        if is_premature || self.online.is_some() || self.has_violation() || is_checked {
             return None;
         }
         Some(self.snapshot(false))

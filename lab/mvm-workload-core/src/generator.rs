@@ -460,7 +460,12 @@ impl Generator {
         } else {
             "w"
         };
-        if self.choose() == Function::Read {
+        // The seeds of saved runs without a mix must keep their transactions.
+        let reads = match self.mix.factors.is_empty() {
+            true => !self.random.bool(),
+            false => self.choose() == Function::Read,
+        };
+        if reads {
             Value::list([Value::text("r"), key, Value::Nil])
         } else {
             Value::list([Value::text(write), key, self.new_value()])

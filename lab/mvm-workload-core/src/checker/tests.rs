@@ -242,6 +242,8 @@ fn increasing_ids_are_checked_exactly_during_the_run() {
             };
             checker.push(event(1, 1, Kind::Invoke)).unwrap();
             checker.push(completion).unwrap();
+            // The search for suspects must not cancel a round.
+            checker.snapshot(false);
             let verdict = checker.round_snapshot().unwrap().verdict(Duration::MAX);
             assert_eq!(verdict.validity, expected, "{level}: {}", verdict.reason);
         }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use self::{
     connection::Connection,
-    grpc::LEARNER_ERROR,
+    grpc::{DENIED, LEARNER_ERROR},
     messages::{Condition, STATUS, below, field, local, one, put, revision, then, then_put},
     protobuf::{Message, integer},
     stream::Streams,
@@ -73,10 +73,11 @@ impl Client for Etcd {
         self.deadline = deadline;
         let key = text(&call.key);
         match call.f.as_str() {
-            protocol::OPEN => {
-                self.ask(STATUS, &[]).await?;
-                Ok(Answer::ok(Value::Null))
-            }
+            protocol::OPEN => match self.ask(STATUS, &[]).await {
+                // Some releases of 3.5 and 3.6 show their status only to root.
+                Err(error) if !error.to_string().contains(DENIED) => Err(error),
+                _ => Ok(Answer::ok(Value::Null)),
+            },
             protocol::SETUP => self.set_up().await,
             protocol::READY => self.ready().await,
             protocol::WRITE_MARKER => write_marker(&mut self.server, deadline)

@@ -29,6 +29,15 @@ fn a_seed_makes_the_same_operations_again() {
 }
 
 #[test]
+fn without_a_mix_transactions_are_drawn_as_in_earlier_releases() {
+    let [mut new, mut old] = [(); 2].map(|()| Generator::new(DataModel::RwRegister, 1));
+    for _ in 0..50 {
+        let (key, f) = (old.use_key(), if old.random.bool() { "w" } else { "r" });
+        assert_eq!(new.part().as_list().unwrap()[..2], [Value::text(f), key]);
+    }
+}
+
+#[test]
 fn a_sealed_key_is_overwritten_only_at_its_age() {
     let (mut generator, mut last) = (Generator::new(DataModel::Register, 1), HashMap::new());
     generator.set_mix(Mix {

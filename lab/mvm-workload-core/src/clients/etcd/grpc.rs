@@ -19,7 +19,8 @@ const TOKEN_ERRORS: [&str; 3] = [
     "invalid auth token",
     "revision of auth store is old",
 ];
-const REFUSALS: [&str; 2] = ["authentication failed", "permission denied"];
+pub(super) const DENIED: &str = "permission denied";
+const REFUSALS: [&str; 2] = ["authentication failed", DENIED];
 /// A learner refuses all but local reads and its status.
 pub(super) const LEARNER_ERROR: &str = "rpc not supported for learner";
 /// The server reports these before it proposes a change. After others, such as a timeout or the

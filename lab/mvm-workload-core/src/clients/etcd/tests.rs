@@ -7,7 +7,8 @@ use tokio::net::TcpListener;
 
 use super::{super::mock::run, protobuf::bytes, *};
 
-/// Returns the address of a server that ends with the test. `script` gets all but its status.
+/// Returns the address of a server that ends with the test. `script` gets all but its status,
+/// and that too if `id` is 0.
 async fn server(
     [id, leader, term]: [u64; 3],
     script: impl Fn(Message) -> Result<Vec<u8>, String> + Copy + Send + Sync + 'static,
@@ -17,7 +18,7 @@ async fn server(
         while let Some(Ok((mut request, mut reply))) = calls.accept().await {
             tokio::spawn(async move {
                 let body = request.body_mut().data().await.unwrap().unwrap();
-                let result = if request.uri().path().ends_with(STATUS) {
+                let result = if id != 0 && request.uri().path().ends_with(STATUS) {
                     let header = bytes(1, integer(2, id));
                     Ok([header, integer(4, leader), integer(6, term)].concat())
                 } else {
@@ -53,6 +54,16 @@ async fn a_change_fails_only_if_it_was_not_proposed() {
         ("mvcc: database space exceeded", protocol::Completion::Info),
     ] {
         assert_eq!(run(&mut etcd, "store", error.into()).await.end, end);
+    }
+}
+
+#[tokio::test]
+async fn a_user_needs_no_permission_for_the_status() {
+    for (error, opens) in [(DENIED, true), ("user name is empty", false)] {
+        let address = server([0; 3], move |_| Err(format!("etcdserver: {error}"))).await;
+        let mut etcd = Etcd::new(ClientConfig::at(DataModel::Register, &[&address]));
+        let answer = run(&mut etcd, protocol::OPEN, Value::Null).await;
+        assert_eq!(answer.end == protocol::Completion::Ok, opens);
     }
 }
 
