@@ -81,6 +81,8 @@ impl LikelyCause {
 
 fn split_time(line: &str) -> Option<(f64, &str)> {
     let (seconds, text) = line.strip_prefix('[')?.split_once("] ")?;
+    // Programs print other numbers in brackets, such as their process id.
+    seconds.split_once('.').filter(|it| it.1.len() == 3)?;
     Some(((seconds.trim().parse::<f64>().ok()? * 1000.0).round(), text))
 }
 

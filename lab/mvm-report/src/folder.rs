@@ -266,6 +266,7 @@ mod tests {
         for name in ["n1-db.log", "n1-console.log", "client-0.log"] {
             put(name, &log);
         }
+        put("n1-proxy.log", "[20000] a process id\n");
         let cause = likely_cause(folder.path()).unwrap();
         expect_test::expect![[r"
             likely cause, at 1.0 s: n1: requests of clients are lost
