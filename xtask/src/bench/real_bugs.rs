@@ -197,6 +197,7 @@ impl Bug {
             (Some(failure), false) if self.explains(failure) => Some("found"),
             (Some(_), false) => is_over.then_some("not found"),
             (None, _) if !is_over => Some("unknown"),
+            (None, true) if with_code(3).is_some() => Some("unknown"),
             (None, true) => Some(with_code(0).map_or("unknown", |_| "passed")),
             (None, false) => Some("not found"),
         }
@@ -279,7 +280,7 @@ mod tests {
         };
         assert_eq!(judge([0, 130], true), "passed");
         assert_eq!(judge([0, 1], true), "**alarm**");
-        assert_eq!(judge([3, 130], true), "unknown");
+        assert_eq!(judge([0, 3], true), "unknown");
         assert_eq!(judge([0, 3], false), "unknown");
     }
 
