@@ -154,6 +154,7 @@ fn new_marker() -> Call {
         f: "write".to_owned(),
         key: format!("k-marker-{}", fastrand::u64(..)).into(),
         value: 1.into(),
+        age: 0,
     }
 }
 
