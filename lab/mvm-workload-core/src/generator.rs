@@ -381,6 +381,10 @@ impl Generator {
     /// Chooses a key and counts its use.
     fn use_key(&mut self) -> Value {
         let place = self.place();
+        self.use_key_at(place)
+    }
+
+    fn use_key_at(&mut self, place: usize) -> Value {
         let name = self.keys[place].name.clone();
         self.keys[place].calls += 1;
         if self.keys[place].calls >= self.calls_max() {

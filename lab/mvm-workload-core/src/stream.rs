@@ -14,6 +14,8 @@ const RECENT_MAX: usize = 64;
 const LIFETIME_POLLS: u32 = 16;
 /// The same while polls fail, so that most subscriptions resume after an outage.
 const INTERRUPTED_LIFETIME_POLLS: u32 = 128;
+/// The numbers of successes after an outage at which the oldest events are read again.
+const REREADS_AT: [u32; 6] = [0, 40, 80, 160, 320, 640];
 
 /// An item of a poll's result.
 #[derive(Clone, Copy)]
@@ -116,6 +118,8 @@ pub(crate) struct Subscriptions {
     numbers: i64,
     /// The client with the latest error, until it has a success.
     last_failed: Option<usize>,
+    /// The number of successes since the end of the last outage.
+    successes: Option<u32>,
     /// The client that checks the oldest events after an outage, and the keys that it has left.
     rereader: Option<usize>,
     rereads: Vec<Value>,
@@ -165,7 +169,8 @@ impl Subscriptions {
     }
 
     /// A restart may have interrupted the removal of old events. So at the end of an outage, one
-    /// client subscribes at the latest gaps, before the next removal hides the damage.
+    /// client subscribes at the latest gaps, before the next removal hides the damage. That is
+    /// repeated, because the server may resume the removal in the background.
     pub(crate) fn record_end(
         &mut self,
         client: usize,
@@ -174,7 +179,13 @@ impl Subscriptions {
     ) {
         if end != Kind::Ok {
             self.last_failed = Some(client);
-        } else if self.last_failed.take_if(|it| *it == client).is_some() {
+            return;
+        }
+        self.successes = match self.last_failed.take_if(|it| *it == client) {
+            Some(_) => Some(0),
+            None => self.successes.map(|it| it.saturating_add(1)),
+        };
+        if self.successes.is_some_and(|it| REREADS_AT.contains(&it)) {
             (self.rereader, self.rereads) = (Some(client), keys.collect());
         }
     }
@@ -243,7 +254,11 @@ mod tests {
             assert_eq!(poll_start(&all.reread(1).unwrap().1), from);
             all.record_poll(1, &key, Some(&value_of(&json!([{ "gap": 5 }]))));
         }
-        assert_eq!(all.reread(1), None);
+        for _ in 0..REREADS_AT[1] {
+            assert_eq!(all.reread(1), None);
+            all.record_end(1, Kind::Ok, [key.clone()].into_iter());
+        }
+        assert_eq!(poll_start(&all.reread(1).unwrap().1), 5);
     }
 
     #[test]

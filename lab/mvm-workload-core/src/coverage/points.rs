@@ -80,8 +80,11 @@ impl PointSet {
         self.insert(count);
     }
 
+    /// Returns whether a point lacks a try at its first, last or a random call. The first calls
+    /// often come from clients, before an operation has changed anything.
     pub(crate) fn has_untried(&self) -> bool {
-        self.points.iter().any(|count| count.tries.is_empty())
+        let is_open = |it: &PointCount| it.tries.values().all(|tries| *tries < it.calls.min(3));
+        self.points.iter().any(is_open)
     }
 
     /// Takes the least tried point, and of those the rarest. Its tries go through the first call,
@@ -240,6 +243,9 @@ mod tests {
             set.count_try(target.point, Kill, expected.0 == "/log");
             hunt.add(&serde_json::from_value(serde_json::json!(episode)).unwrap());
         }
+        assert!(hunt.points.0[0].has_untried());
+        hunt.points.0[0].count_try(write("/log", 1).0, Kill, false);
+        assert!(!hunt.points.0[0].has_untried());
         assert_eq!(hunt.aiming_remark(), None);
         assert_eq!(
             hunt.points.to_string(),

@@ -51,7 +51,10 @@ impl Mix {
             let fewest = 2 - u8::from(matches!(kind, Set | Counter | Stream));
             mix.keys = [fewest, usual, 3 * usual][random.usize(..3)];
         }
-        if kind == Stream || matches!(kind, Register | Kv | RwRegister) && random.bool() {
+        if kind == Stream {
+            // A client that goes round up to four sorts of change then meets the same sort again.
+            mix.age = 12 << random.u32(0..=4);
+        } else if matches!(kind, Register | Kv | RwRegister) && random.bool() {
             mix.age = 1 << random.u32(0..=8);
         }
         mix.load = [Idle, Normal, Normal, Normal, Saturated][random.usize(..5)];

@@ -20,6 +20,8 @@ pub(super) struct StreamState {
     subscriptions: Subscriptions,
     /// For each client, the place of the key that it polls, and the number of polls left there.
     focus: HashMap<usize, (usize, u32)>,
+    /// The place of the key that gets a value, by the value modulo the age of the mix.
+    places: HashMap<i64, usize>,
     /// Greater values were sent after all ordinary operations had completed.
     last_ordinary_value: Option<i64>,
 }
@@ -41,7 +43,12 @@ impl Generator {
         if self.choose() == POLL {
             return self.poll(client);
         }
-        Invocation::new(SEND, Some(self.use_key()), self.new_value())
+        let mut place = self.place();
+        // A send can only overwrite or delete the aged data of its own stream.
+        if let Some(turn) = self.values.checked_rem(self.mix.age.into()) {
+            place = *self.streams.places.entry(turn).or_insert(place) % self.keys.len();
+        }
+        Invocation::new(SEND, Some(self.use_key_at(place)), self.new_value())
     }
 
     /// A client sometimes stays with one stream, so that its other subscription falls behind.
@@ -128,4 +135,18 @@ impl Generator {
 
 fn last_send(poll: &Invocation) -> Invocation {
     Invocation::new(SEND, poll.key.clone(), Value::Nil)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_send_goes_to_the_stream_with_its_aged_data() {
+        let mut generator = Generator::new(DataModel::Stream, 1);
+        generator.mix.age = 24;
+        let sends = (0..200).map(|_| generator.next(0));
+        let keys = Vec::from_iter(sends.filter(|it| !it.is_read()).map(|it| it.key));
+        assert!(keys.starts_with(&keys[24..]) && !keys.starts_with(&keys[1..]));
+    }
 }

@@ -38,10 +38,11 @@ pub(super) async fn send(
     let (own_key, number) = (format!("{key}/{value}"), value.as_u64().unwrap_or(0));
     let (method, request) = match number % 3 {
         0 => ("KV/Put", put(&format!("{key}/latest"), value)),
-        1 => (
-            "KV/Txn",
-            [then_put("unwatched", value), then_put(&own_key, value)].concat(),
-        ),
+        1 => {
+            // Keys that stayed for good would make each compaction slower than the last.
+            let aged = then_put(&format!("{key}/aged-{}", number % age), value);
+            ("KV/Txn", [then_put("unwatched", value), aged].concat())
+        }
         _ => {
             // The event of a deletion has only its key to name the value. Values count up, so this
             // creates the key of a later deletion, and its own key unless an earlier send has.
