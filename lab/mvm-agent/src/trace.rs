@@ -41,8 +41,13 @@ impl fmt::Display for FileCall {
 pub struct FilePoint {
     /// The call.
     pub call: FileCall,
-    /// The absolute path, with `*` for each word that has a digit.
+    /// The absolute path, with `*` for each word that has a digit or looks random.
     pub file: String,
+}
+
+impl FilePoint {
+    /// Ends the `file` of the first write after a creation, which is a point of its own.
+    pub const NEW: &str = " (new)";
 }
 
 impl fmt::Display for FilePoint {

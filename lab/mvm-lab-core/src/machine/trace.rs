@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use mvm_agent::{
-    client::{Event, Running},
+    client::{AgentError, Event, Running},
     fault::Selector,
     trace::{FilePoint, TraceFrom, TraceOrder, TraceReport, TraceTarget},
 };
@@ -234,11 +234,18 @@ impl Machine {
             };
             let error = tokio::select! {
                 biased;
-                result = followed => result.err().map(|error| error.to_string()),
-                () = overdue => Some("the tracer did not respond".to_owned()),
+                result = followed => result.err(),
+                () = overdue => Some("the tracer did not respond".into()),
             };
             announce_end();
+            let cause = error.as_ref().and_then(|it| it.downcast_ref());
+            let is_off = matches!(cause, Some(AgentError::Closed(_)));
+            let error = error.map(|it| it.to_string());
             state.progress.modify(|it| {
+                if is_off && it.stage == Stage::Attached && state.order.from != TraceFrom::Now {
+                    it.stage = Stage::AwaitsBoot;
+                    return;
+                }
                 it.stage = Stage::Ended;
                 it.report.error = error.filter(|_| it.report.hit.is_none());
             });

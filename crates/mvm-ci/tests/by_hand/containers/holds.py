@@ -31,6 +31,11 @@ with n.hold_at("main", "mkdir", "*/ready", next_start=True) as recovery:
     recovery.wait(300)
     n.fail("test -e /data/ready")
 
+with n.hold_at("main", "mkdir", "*/ready", next_start=True) as recovery:
+    n.power_loss()
+    n.start()
+    recovery.wait(300)
+
 with n.hold_at("main", "sync", "*"):
     n.succeed("echo three >/data/go")
     n.wait_until_succeeds("grep three /data/b1")

@@ -120,7 +120,7 @@ pub(super) fn none_found(selector: &Selector, all: &[Process]) -> io::Error {
         None if process.status.name.len() < NAME_BYTES => &process.status.name,
         None => full_name(process).unwrap_or(&process.status.name),
     });
-    let runs = |group: i32| all.iter().any(|process| process.status.group == group);
+    let runs = |group: i32| all.iter().any(|process| is_in_service(process, group, all));
     let services = selector.services.iter().filter(|(_, group)| runs(**group));
     let units = all.iter().filter_map(|process| process.units.last());
     let services = services.map(|(name, _)| name).chain(units);

@@ -1,5 +1,6 @@
 //! Decodes the file calls of stopped threads. It reads only `/proc`, because a disk may stall.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ const SYNC_RANGE: i64 = if cfg!(target_arch = "x86_64") {
     84
 };
 const CWD: u64 = libc::AT_FDCWD as u64;
+const UNWRITTEN_MAX: usize = 1024;
 
 pub(super) struct Call {
     kind: FileCall,
@@ -30,11 +32,22 @@ pub(super) struct Call {
     paths: Vec<String>,
     /// Whether it writes to standard output or error, which are logs.
     is_output: bool,
+    is_first_write: bool,
 }
 
 impl Call {
+    pub(super) fn track_new_files(&mut self, unwritten: &mut BTreeSet<String>) {
+        if self.kind == FileCall::Create && unwritten.len() < UNWRITTEN_MAX {
+            unwritten.insert(self.paths[0].clone());
+        }
+        self.is_first_write = self.kind == FileCall::Write && unwritten.remove(&self.paths[0]);
+        // A shell writes its files through standard output.
+        self.is_output &= !self.is_first_write;
+    }
+
     pub(super) fn point(&self) -> Option<FilePoint> {
-        let (call, file) = (self.kind, pattern(self.data_path()?));
+        let (call, mut file) = (self.kind, pattern(self.data_path()?));
+        file.extend(self.is_first_write.then_some(FilePoint::NEW));
         Some(FilePoint { call, file })
     }
 
@@ -46,7 +59,9 @@ impl Call {
         match glob {
             _ if self.kind != point.call => None,
             Some(glob) => self.paths.iter().find(|path| glob.matches(path)),
-            None => self.data_path().filter(|path| pattern(path) == point.file),
+            None => self
+                .data_path()
+                .filter(|_| self.point().as_ref() == Some(point)),
         }
     }
 
@@ -95,6 +110,7 @@ pub(super) fn entered_by(thread: i32) -> Option<Call> {
         kind,
         paths: paths.map(|it| it.to_string_lossy().into_owned()).collect(),
         is_output: kind == Write && matches!(a, 1 | 2),
+        is_first_write: false,
     })
 }
 
@@ -120,8 +136,43 @@ fn path_at(thread: i32, directory: u64, address: u64) -> Option<PathBuf> {
 }
 
 fn pattern(path: &str) -> String {
+    let is_temporary = |name: &str| name.starts_with("tmp") && name.len() == "tmpXXXXXXXX".len();
+    // The random names of Python may contain underscores.
+    let path = mask(path, |it| it.is_alphanumeric() || it == '_', is_temporary);
+    mask(&path, char::is_alphanumeric, |word| {
+        // Unlike camel case, the names of mkstemp(3) have short runs of small letters.
+        let runs = word.strip_prefix(char::is_uppercase).unwrap_or(word);
+        let is_jumbled = runs.split(char::is_uppercase).any(|run| run.len() < 3);
+        word.contains(|it: char| it.is_ascii_digit())
+            || word.len() >= 6 && word.contains(char::is_lowercase) && is_jumbled
+    })
+}
+
+fn mask(path: &str, is_in_word: fn(char) -> bool, varies: fn(&str) -> bool) -> String {
     let characters = Vec::from_iter(path.chars());
-    let words = characters.chunk_by(|one, next| one.is_alphanumeric() && next.is_alphanumeric());
-    let varies = |word: &[char]| word.iter().any(char::is_ascii_digit);
-    String::from_iter(words.flat_map(|word| if varies(word) { &['*'] } else { word }))
+    let words = characters.chunk_by(|one, next| is_in_word(*one) && is_in_word(*next));
+    let words = words.map(String::from_iter);
+    String::from_iter(words.map(|word| if varies(&word) { "*".into() } else { word }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn random_names_merge_and_a_first_write_is_a_point_even_on_standard_output() {
+        let mut unwritten = BTreeSet::new();
+        let files = [FileCall::Create, FileCall::Write, FileCall::Write].map(|kind| {
+            let mut call = Call {
+                kind,
+                paths: vec!["/data/CURRENT/lastEpoch-2/tmpab_cdefg/gen.kVuhps".into()],
+                is_output: kind == FileCall::Write,
+                is_first_write: false,
+            };
+            call.track_new_files(&mut unwritten);
+            call.point().map(|it| it.file).unwrap_or_default()
+        });
+        let file = "/data/CURRENT/lastEpoch-*/*/gen.*";
+        assert_eq!(files, [file, &format!("{file} (new)"), ""]);
+    }
 }
