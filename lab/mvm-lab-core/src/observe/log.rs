@@ -145,7 +145,8 @@ impl IncidentLog {
         };
         // The kernel's report of the same shortage names no service.
         let subject = subject.filter(|_| code != Code::OutOfMemory);
-        let doubt = || Evidence::new(Code::Traced, "the lab was tracing file calls there");
+        let why = "the lab was tracing file calls there (`aim = false` in [faults] rules that out)";
+        let doubt = || Evidence::new(Code::Traced, why);
         self.locate(code, &incident.machine, subject)
             .at(incident.at_ms)
             .with_doubts(incident.is_traced.then(|| doubt().on(&incident.machine)))

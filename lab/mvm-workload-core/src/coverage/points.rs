@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt};
 use fastrand::Rng;
 use mvm_lab_core::{
     fault::NemesisKind,
-    machine::{FilePoint, TraceTarget},
+    machine::{FileCall, FilePoint, TraceTarget},
 };
 use mvm_text::{counted, listed};
 use mvm_verdict::{Code, Evidence};
@@ -52,6 +52,21 @@ impl PointCount {
         }
     }
 
+    fn tries(&self, kind: NemesisKind) -> u64 {
+        self.tries.get(&kind).copied().unwrap_or(0)
+    }
+
+    /// The lowest is next: the least tried, and then the likeliest to be within an update.
+    fn rank(&self, kind: NemesisKind) -> u64 {
+        let class = match self.point.call {
+            _ if self.point.file.ends_with(FilePoint::NEW) => 0,
+            FileCall::Rename | FileCall::Remove | FileCall::Mkdir => 0,
+            FileCall::Create | FileCall::Resize => 1,
+            FileCall::Write | FileCall::Sync => 2,
+        };
+        self.tries(kind).saturating_mul(3).saturating_add(class)
+    }
+
     fn covers(&self, other: &FilePoint) -> bool {
         let directory = self.point.file.strip_suffix(MERGED);
         let rest = directory.and_then(|directory| other.file.strip_prefix(directory));
@@ -80,26 +95,29 @@ impl PointSet {
         self.insert(count);
     }
 
-    /// Returns whether a point lacks a try at its first, last or a random call. The first calls
-    /// often come from clients, before an operation has changed anything.
-    pub(crate) fn has_untried(&self) -> bool {
-        let is_open = |it: &PointCount| it.tries.values().all(|tries| *tries < it.calls.min(3));
-        self.points.iter().any(is_open)
+    /// Returns the next rank, while a point lacks a try at its first, last or a random call. The
+    /// first calls often come from clients, before an operation has changed anything.
+    pub(crate) fn best_untried(&self, kind: NemesisKind) -> Option<u64> {
+        let is_open = self
+            .points
+            .iter()
+            .any(|it| it.tries(kind) < it.calls.min(3));
+        let best = self.points.iter().map(|it| it.rank(kind)).min();
+        best.filter(|_| is_open)
     }
 
-    /// Takes the least tried point, and of those the rarest. Its tries go through the first call,
-    /// the last one and a random one.
+    /// Takes the rarest point of the lowest rank. Its tries go through the first call, the last one
+    /// and a random one.
     pub(crate) fn choose(&self, kind: NemesisKind, random: &mut Rng) -> Option<TraceTarget> {
-        let tries = |count: &PointCount| count.tries.get(&kind).copied().unwrap_or(0);
         let points = self.points.iter();
         let count =
-            points.min_by_key(|it| (tries(it), it.tries.len(), it.calls, random.u32(..)))?;
+            points.min_by_key(|it| (it.rank(kind), it.tries.len(), it.calls, random.u32(..)))?;
         // Normal work has no last call, and seldom reaches its highest count again.
         let last = (count.calls >> u8::from(self.during == Activity::Work)).max(1);
         Some(TraceTarget {
             point: count.point.clone(),
             is_glob: count.point.file.ends_with(MERGED),
-            occurrence: [1, last, random.u64(1..=last)][(tries(count) % 3) as usize],
+            occurrence: [1, last, random.u64(1..=last)][(count.tries(kind) % 3) as usize],
             // The other threads may acknowledge a write meanwhile, or repair the files.
             hold_ms: u64::from(random.bool()) << random.u32(0..10),
         })
@@ -179,8 +197,15 @@ impl PointTable {
         }
         roles.retain(|_, points| *points == 0);
         let names = listed(roles.keys());
-        let text = format!("no fault was aimed at {names}, because no file call was seen there");
-        (!roles.is_empty()).then(|| Evidence::new(Code::Note, text).about("file points"))
+        let mut points = self.0.iter().flat_map(|set| &set.points);
+        let text = if self.has_points() && points.all(|it| it.hits.is_empty()) {
+            "no fault hit any of the file points seen".to_owned()
+        } else if roles.is_empty() {
+            return None;
+        } else {
+            format!("no fault was aimed at {names}, because no file call was seen there")
+        };
+        Some(Evidence::new(Code::Note, text).about("file points"))
     }
 }
 
@@ -218,7 +243,7 @@ impl fmt::Display for PointTable {
 
 #[cfg(test)]
 mod tests {
-    use mvm_lab_core::{fault::NemesisKind::Kill, machine::FileCall};
+    use mvm_lab_core::fault::NemesisKind::Kill;
 
     use super::*;
     use crate::{coverage::Coverage, faults::Activity::Recovery};
@@ -243,15 +268,25 @@ mod tests {
             set.count_try(target.point, Kill, expected.0 == "/log");
             hunt.add(&serde_json::from_value(serde_json::json!(episode)).unwrap());
         }
-        assert!(hunt.points.0[0].has_untried());
+        assert_eq!(hunt.points.0[0].best_untried(Kill), Some(8));
         hunt.points.0[0].count_try(write("/log", 1).0, Kill, false);
-        assert!(!hunt.points.0[0].has_untried());
+        assert_eq!(hunt.points.0[0].best_untried(Kill), None);
         assert_eq!(hunt.aiming_remark(), None);
         assert_eq!(
             hunt.points.to_string(),
             "kill hit 1 of 2 file points seen, in 2 aimed faults\n\
              no fault hit 1 of 2 file points seen, such as:\n  db: write /meta, during recovery\n"
         );
+    }
+
+    #[test]
+    fn a_new_file_comes_before_rarer_appends_and_no_hit_is_remarked() {
+        let mut table = PointTable::default();
+        let set = table.entry("db", Recovery);
+        set.learn(vec![write("/log", 1), write("/log (new)", 5)]);
+        let target = set.choose(Kill, &mut Rng::with_seed(1)).unwrap();
+        assert_eq!(target.point.file, "/log (new)");
+        assert!(table.remark().is_some());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The faults of a schedule that wait for a file call of their server. The call is chosen only when
 //! the fault is due, from all that `coverage::PointTable` has learned by then.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use fastrand::Rng;
 use mvm_lab_core::{fault::NemesisKind, machine::TraceTarget};
@@ -98,6 +98,25 @@ impl PlannedFault {
     }
 }
 
+/// Limits the cost of the added bursts to a share of the run's cost.
+pub(crate) struct AimBudget {
+    pub(crate) spent: Duration,
+    pub(crate) divisor: u32,
+}
+
+impl AimBudget {
+    pub(crate) fn new(kinds: &[NemesisKind]) -> AimBudget {
+        let aims = |it| AIMED_KINDS.contains(it) || matches!(it, &NemesisKind::Operation(_));
+        // A sixth leaves room for the last burst in a run that may grow by a quarter.
+        let (spent, divisor) = (Duration::ZERO, if kinds.iter().all(aims) { 2 } else { 6 });
+        AimBudget { spent, divisor }
+    }
+
+    pub(crate) fn has_room(&self, total: Duration) -> bool {
+        self.spent < total / self.divisor
+    }
+}
+
 /// Decides which faults of a run are aimed.
 pub(crate) struct AimPlanner {
     pub(crate) random: Rng,
@@ -160,36 +179,36 @@ impl AimPlanner {
         }
     }
 
-    /// Returns a copy of a named operation at time 0, and a fault of `kind` that is aimed into it.
+    /// Returns a fault of `kind` at time 0 on the victims of an `earlier` one. If that is a named
+    /// operation, its copy comes first.
     pub(crate) fn burst(
         &mut self,
-        operation: &PlannedFault,
+        earlier: &PlannedFault,
+        during: Activity,
         kind: NemesisKind,
         shape: &Shape,
-    ) -> Option<[PlannedFault; 2]> {
-        let Action::Operation { name } = operation.action else {
-            return None;
-        };
+    ) -> Option<Vec<PlannedFault>> {
         let brief = |action| PlannedFault {
             lasts_ms: BRIEF_MS,
-            leader: operation.leader.clone(),
-            ..PlannedFault::new(action, operation.target, operation.machines.clone())
+            leader: earlier.leader.clone(),
+            service: earlier.service.clone(),
+            ..PlannedFault::new(action, earlier.target, earlier.machines.clone())
         };
         let mut fault = brief(Action::taking_out(kind));
-        fault.aim_during(Activity::Operation(name));
+        fault.aim_during(during);
         if self.random.bool() {
             fault.widen(&shape.sites);
         }
-        let is_allowed = shape.kinds.contains(&kind) && shape.sites.allow(&fault);
-        (is_allowed && !shape.declared.is_outage(operation.action.kind()))
-            .then(|| [brief(operation.action.clone()), fault])
+        let operation = Some(earlier.action.clone()).filter(Action::has_steps);
+        let is_unfit = operation.is_some() && shape.declared.is_outage(earlier.action.kind())
+            || kind.reboots() && fault.service.is_some();
+        (shape.kinds.contains(&kind) && shape.sites.allow(&fault) && !is_unfit)
+            .then(|| operation.map(brief).into_iter().chain([fault]).collect())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use NemesisKind::{Crash, Kill, Power};
 
     use super::*;
@@ -238,7 +257,20 @@ mod tests {
 
         let name = serde_json::from_str("\"purge\"").unwrap();
         let purge = PlannedFault::new(Action::Operation { name }, Target::One, names[2..].into());
-        let bursts = AIMED_KINDS.map(|kind| planner.burst(&purge, kind, &shape).is_some());
-        assert_eq!(bursts, [false, true]);
+        let mut burst = |earlier, during, kind| planner.burst(earlier, during, kind, &shape);
+        let sizes = AIMED_KINDS.map(|it| Some(burst(&purge, Activity::Operation(name), it)?.len()));
+        assert_eq!(sizes, [None, Some(2)]);
+        let added = burst(&drawn[0], Activity::Recovery, Power).unwrap();
+        assert_eq!(added[0].aims_during(), Some(Activity::Recovery));
+    }
+
+    #[test]
+    fn added_bursts_get_less_time_among_other_kinds() {
+        for (kinds, total) in [([Kill, Power], 20), ([Kill, Crash], 60)] {
+            let mut budget = AimBudget::new(&kinds);
+            budget.spent = Duration::from_secs(10);
+            let room = [total, total + 1].map(|it| budget.has_room(Duration::from_secs(it)));
+            assert_eq!(room, [false, true]);
+        }
     }
 }

@@ -37,7 +37,7 @@ pub use self::{
 };
 pub(crate) use self::{
     action::{FaultLayer, among},
-    aim::{AIMED_KINDS, Activity, AimPlanner},
+    aim::{AIMED_KINDS, Activity, AimBudget, AimPlanner},
     casting::Casting,
     costs::{Costs, Weights, cost_clock, emulated},
     cover::split_off_reboots,

@@ -111,6 +111,10 @@ impl Episode {
             && (self.part > 0 || coverage.faults_to_inject().is_empty())
     }
 
+    pub(crate) const fn must_cover_kinds(&self) -> bool {
+        self.part == 0 || self.missing.is_some()
+    }
+
     /// Returns a planner for further faults, which damages the same machine as the schedule.
     pub(crate) fn planner(&self, shape: &Shape) -> Planner {
         self.planner_of(self.part, shape)

@@ -1,8 +1,8 @@
 //! Holds a server at a file call until its kill or power loss, while the schedule's clock stops.
 //!
-//! A fault of the schedule that misses its call happens all the same, as a timed one. Operations
-//! get bursts of their own, whose misses cost no restart. Only the injection announces a kill, so a
-//! crash after a miss has no excuse.
+//! A fault of the schedule that misses its call happens all the same, as a timed one. Untried
+//! points get added bursts, which are dropped after a miss. Only the injection announces a kill, so
+//! a crash after a miss has no excuse.
 
 use std::{pin::pin, time::Duration};
 
@@ -20,7 +20,9 @@ use super::{
 };
 use crate::{
     coverage::PointTable,
-    faults::{AIMED_KINDS, Action, Activity, Aim, AimPlanner, PlannedFault, Site, millis},
+    faults::{
+        AIMED_KINDS, Action, Activity, Aim, AimBudget, AimPlanner, PlannedFault, Site, cost_clock,
+    },
     hunt::Episode,
 };
 
@@ -38,8 +40,11 @@ pub(super) struct Aiming {
     pub(super) planner: AimPlanner,
     /// The points of earlier episodes. Those of this run are in its coverage.
     inherited: PointTable,
-    /// The number of bursts that may still be added.
-    bursts_left: u64,
+    budget: AimBudget,
+    cost: Box<dyn Fn() -> Duration + Send + Sync>,
+    must_cover_kinds: bool,
+    /// For an added burst that is not yet paid: the cost before it, and the faults queued after it.
+    added: Option<(Duration, usize)>,
 }
 
 /// The trace for one fault. Dropping it detaches.
@@ -69,7 +74,10 @@ impl Nemesis<'_> {
         self.aiming = (aims && self.origin != Origin::Replay).then(|| Aiming {
             planner,
             inherited: episode.map(|it| it.points.clone()).unwrap_or_default(),
-            bursts_left: 2 * millis(time).div_ceil(millis(self.shape.every).max(1)),
+            budget: AimBudget::new(&self.shape.kinds),
+            cost: Box::new(cost_clock()),
+            must_cover_kinds: episode.is_some_and(Episode::must_cover_kinds),
+            added: None,
         });
     }
 
@@ -82,6 +90,7 @@ impl Nemesis<'_> {
                 .take_if(|aim| aim.hit.take().is_none() || !can_aim);
         }
         if let Some(aiming) = &mut self.aiming {
+            aiming.added = None;
             aiming.planner.mark(schedule, &self.shape, |fault| {
                 let process = self.machines.traceable(fault, fault.traced_machine());
                 process.is_some() && !self.traffic.is_gated(fault)
@@ -89,11 +98,27 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Repeats the last operation with an aimed fault: always while it has untried points, because
-    /// a run has too few operations to go round them, and sometimes afterwards. Its first run is
-    /// untraced, so that a crash in it counts.
+    /// Adds a burst for the most promising untried point, if the budget has room. A burst's cost
+    /// lasts until the system works again.
     pub(super) fn add_aimed_burst(&mut self) {
-        if let Some(burst) = self.draw_aimed_burst() {
+        let queued = self.queue.len();
+        let has_begun = |it: &&mut Aiming| it.added.is_none_or(|(_, rest)| queued <= rest);
+        let Some(aiming) = self.aiming.as_mut().filter(has_begun) else {
+            return;
+        };
+        let cost = (aiming.cost)();
+        if let Some((before, _)) = aiming.added.take() {
+            aiming.budget.spent += cost.saturating_sub(before);
+        }
+        let is_covered = self.traffic.coverage().faults_to_inject().is_empty();
+        if aiming.budget.has_room(cost)
+            && (is_covered || !aiming.must_cover_kinds)
+            && self.operator.is_idle()
+            && !first_burst(&self.queue).any(|it| it.between_commands)
+            && let Some(burst) = self.draw_aimed_burst()
+            && let Some(aiming) = &mut self.aiming
+        {
+            aiming.added = Some((cost, queued));
             self.postpone(burst[0].lasts_ms + GAP_MS);
             for mut fault in burst.into_iter().rev() {
                 fault.at_ms = self.now_ms;
@@ -102,37 +127,44 @@ impl Nemesis<'_> {
         }
     }
 
-    fn draw_aimed_burst(&mut self) -> Option<[PlannedFault; 2]> {
-        let is_added = |it: &PlannedFault| matches!(it.aims_during(), Some(Activity::Operation(_)));
-        if !self.operator.is_idle() || first_burst(&self.queue).any(is_added) {
-            return None;
+    /// Only repeats earlier faults. So an operation first runs untraced, and a crash in it counts.
+    /// A single run, which should be short, repeats only operations.
+    fn draw_aimed_burst(&mut self) -> Option<Vec<PlannedFault>> {
+        let (table, is_hunt) = (self.points()?, self.origin == Origin::Episode);
+        let mut ranked = Vec::new();
+        for (place, earlier) in self.record.faults.iter().enumerate().rev() {
+            let machine = earlier.traced_machine();
+            let activities = match earlier.action {
+                _ if self.machines.traceable(earlier, machine).is_none() => continue,
+                Action::Operation { name } => vec![Activity::Operation(name)],
+                Action::Kill | Action::Power { .. } if is_hunt => {
+                    vec![Activity::Work, Activity::Recovery]
+                }
+                _ => continue,
+            };
+            let role = self.role(earlier, machine);
+            let planner = &mut self.aiming.as_mut()?.planner;
+            let is_new_operation = earlier.action.has_steps() && place >= self.worked_after;
+            for during in activities {
+                let bursts = AIMED_KINDS.map(|it| planner.burst(earlier, during, it, &self.shape));
+                for (burst, price) in bursts.into_iter().flatten().zip(0..) {
+                    let (kind, known) = (burst.last()?.action.kind(), table.get(&role, during));
+                    let is_slow = kind.reboots() && self.shape.weights.is_slow(NemesisKind::Power);
+                    if is_slow && price > 0 || self.traffic.is_gated(burst.last()?) {
+                        continue;
+                    }
+                    let rank = known.map_or(Some(0), |set| set.best_untried(kind));
+                    let rank = rank.filter(|_| is_hunt || price == 0 && !is_slow);
+                    // The schedule itself aims at no operation, so tried ones get a few more.
+                    let repeats = is_new_operation && planner.random.u32(0..6) == 0;
+                    let rank = rank
+                        .map(|it| it + 2 * price)
+                        .or(repeats.then_some(u64::MAX));
+                    ranked.extend(rank.map(|it| ((it, during == Activity::Recovery), burst)));
+                }
+            }
         }
-        let last = self
-            .record
-            .faults
-            .iter()
-            .rposition(|it| it.action.has_steps())?;
-        let operation = &self.record.faults[last];
-        let (machine, table) = (operation.traced_machine(), self.points()?);
-        self.machines.traceable(operation, machine)?;
-        let role = self.role(operation, machine);
-        let aiming = self.aiming.as_mut().filter(|it| it.bursts_left > 0)?;
-        let bursts = AIMED_KINDS.map(|kind| aiming.planner.burst(operation, kind, &self.shape));
-        let mut bursts = Vec::from_iter(bursts.into_iter().flatten());
-        bursts.retain(|[_, fault]| !self.traffic.is_gated(fault));
-        let cheapest = &bursts.first()?[1];
-        let boots_slowly = self.shape.weights.is_slow(NemesisKind::Power);
-        let is_slow = boots_slowly && cheapest.action.reboots();
-        let known = table.get(&role, cheapest.aims_during()?);
-        let place = match known.is_none_or(|set| set.has_untried() && !is_slow) {
-            true => 0,
-            false if last < self.worked_after => return None,
-            false => aiming.planner.random.usize(0..6),
-        };
-        let affordable = if boots_slowly { 1 } else { 2 };
-        let burst = bursts.into_iter().take(affordable).nth(place)?;
-        aiming.bursts_left -= 1;
-        Some(burst)
+        Some(ranked.into_iter().min_by_key(|it| it.0)?.1)
     }
 
     /// Attaches for a fault that is due, or for the one that is aimed into it, and waits for the
@@ -145,9 +177,6 @@ impl Nemesis<'_> {
                 let next = self.queue.front().cloned();
                 let next = next.filter(|it| it.aims_during() == Some(Activity::Operation(name)));
                 let traced = self.attach(next.as_ref().unwrap_or(fault), &machine).await;
-                if let (Some(_), None, Some(aiming)) = (next, &traced, &mut self.aiming) {
-                    aiming.bursts_left /= 2;
-                }
                 return Approach::Ready(traced);
             }
             // A supervisor in the guest may start the server before the fault ends.
@@ -195,7 +224,8 @@ impl Nemesis<'_> {
             }
             Some(false) => self.detach(fault, traced, None).await,
         }
-        match self.aiming.is_some() && fault.aims_during() != Some(Activity::Work) {
+        let added = self.aiming.as_ref().and_then(|it| it.added);
+        match added.is_some_and(|(_, rest)| self.queue.len() == rest) {
             true => Approach::Skipped,
             false => Approach::Ready(None),
         }
@@ -274,6 +304,9 @@ impl Nemesis<'_> {
             .machines
             .trace(fault, machine, from, aim.target.clone())
             .await;
+        if let (Err(_), Some(Aiming { budget, .. })) = (&trace, &mut self.aiming) {
+            budget.divisor = budget.divisor.saturating_mul(2);
+        }
         let trace = trace
             .inspect_err(|why| self.note_untraced(machine, why))
             .ok()?;
