@@ -232,7 +232,7 @@ impl fmt::Display for PointTable {
         let missed = all.filter(|(_, it)| it.hits.is_empty());
         let count = missed.clone().count();
         if count > 0 {
-            writeln!(out, "no fault hit {count} of {seen} seen, such as:")?;
+            writeln!(out, "not hit: {count} of {seen} seen, such as:")?;
         }
         missed.take(MISSED_SHOWN).try_for_each(|(set, it)| {
             let line = format!("{}: {}, during {}", set.role, it.point, set.during);
@@ -275,7 +275,7 @@ mod tests {
         assert_eq!(
             hunt.points.to_string(),
             "kill hit 1 of 2 file points seen, in 2 aimed faults\n\
-             no fault hit 1 of 2 file points seen, such as:\n  db: write /meta, during recovery\n"
+             not hit: 1 of 2 file points seen, such as:\n  db: write /meta, during recovery\n"
         );
     }
 
