@@ -396,12 +396,19 @@ impl Record {
         let change = planned
             .leader_fault()
             .filter(|_| self.leader_change.is_none());
-        // A fix may remove a call, but a run that saw no call at all has not tried the fault.
-        let is_blind = !self.coverage.iter().any(|it| it.points.has_points());
+        // A fix may move a window, so any point of the same activity will do.
+        let hit = |it: &PlannedFault| it.aimed_hit().and(it.aims_during());
+        let is_untried = |during| {
+            !self.faults.iter().any(|it| hit(it) == Some(during))
+                && !self
+                    .coverage
+                    .iter()
+                    .any(|it| it.points.has_no_calls(during))
+        };
         let unaimed = planned
             .faults
             .iter()
-            .find(|it| is_blind && it.aimed_hit().is_some());
+            .find(|it| hit(it).is_some_and(is_untried));
         change.or(missed.or(unaimed).cloned())
     }
 
@@ -548,6 +555,7 @@ mod tests {
             timed.missed_fault(&aimed).unwrap().to_string(),
             "n2 (leader): power for 0.0 s (lost power before rename /1.sum, during update)"
         );
+        assert_eq!(aimed.missed_fault(&aimed), None);
     }
 
     #[test]

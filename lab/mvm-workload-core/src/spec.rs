@@ -52,6 +52,8 @@ pub struct Request {
     pub until_property: Option<String>,
     /// The origin of the schedule.
     pub source: Source,
+    /// Whether a replay replaces a file point that is gone by all present ones of its activity.
+    pub reaims: bool,
     /// The [turn](crate::record::Record::turn) of the episode that the run repeats.
     pub turn: Option<u64>,
     /// The seed of the set-up of the run that is repeated.

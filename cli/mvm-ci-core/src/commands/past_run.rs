@@ -165,7 +165,13 @@ impl PastRun {
 
     /// Loads its test for a normal run, with the faults and clients of `record`.
     pub(super) fn load(&self, record: &Record) -> CommandResult<Test> {
+        self.load_with(record, false)
+    }
+
+    /// Like [`Self::load`], with a value for [`Request::reaims`].
+    pub(super) fn load_with(&self, record: &Record, reaims: bool) -> CommandResult<Test> {
         let request = Request {
+            reaims,
             client_setup: record.client_setup.clone().filter(|_| self.is_trusted),
             ..record.request()
         };

@@ -46,7 +46,7 @@ pub(super) async fn regress(arguments: RegressArgs) -> CommandResult<CommandOutc
         _ => return Err(refusal(USAGE, "no workload failed").with_hint(confirming(&past))),
     };
     let test = past.test_path()?.to_string_lossy().into_owned();
-    let loaded = past.load(&record)?;
+    let loaded = past.load_with(&record, true)?;
     loaded.try_client().await?;
     let spec = Spec::new(&loaded.scenario.topology, record.request())?;
     let all = candidates(&record, &past.folder, |faults, rounds| {
@@ -129,7 +129,7 @@ async fn measure(
         let name = format!("{purpose} schedule {} ({faults})", at + 1);
         let mut series = Series::new(&all[at], u32::MAX);
         let reports = fresh
-            .batch(&name, &past.load(&all[at])?, &mut series)
+            .batch(&name, &past.load_with(&all[at], true)?, &mut series)
             .await?;
         for report in &reports {
             fs::write(report.folder.join(latest::CANDIDATE), "")?;

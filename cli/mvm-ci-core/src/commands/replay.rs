@@ -97,7 +97,7 @@ async fn repeat(
     times: u32,
 ) -> CommandResult<CommandOutcome> {
     let record = reseedable(&past.record()?);
-    let test = past.load(&record)?;
+    let test = past.load_with(&record, true)?;
     test.try_client().await?;
     let options = |command, listener| {
         run::options(&arguments.run, [command, past.words()].concat(), listener)

@@ -373,6 +373,14 @@ mod tests {
     }
 
     #[test]
+    fn later_passes_do_not_outweigh_a_traced_crash() {
+        let crash = Evidence::new(Code::Crash, "").with_doubts([Evidence::new(Code::Traced, "")]);
+        let first = shard(&[crash], Properties::default());
+        let all = sum([first, seeing(Code::Note, "")]);
+        assert_eq!(whole(&all).verdict(), Verdict::Unknown);
+    }
+
+    #[test]
     fn a_known_failure_is_counted() {
         let all = sum([true, false, false].map(|holds| asserting("a b", Kind::Always, holds)));
         assert_eq!(all.known_failures()["a b"].len(), 2);

@@ -35,7 +35,7 @@ pub(crate) struct PointSet {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct PointCount {
     point: FilePoint,
-    /// The most calls in one trace.
+    /// The most calls in one trace. A replay may try a point that has none.
     calls: u64,
     tries: BTreeMap<NemesisKind, u64>,
     hits: BTreeMap<NemesisKind, u64>,
@@ -89,10 +89,20 @@ impl PointSet {
     }
 
     pub(crate) fn count_try(&mut self, point: FilePoint, kind: NemesisKind, is_hit: bool) {
-        let mut count = PointCount::new(point, 1);
+        let mut count = PointCount::new(point, is_hit.into());
         count.tries.insert(kind, 1);
         count.hits.extend(is_hit.then_some((kind, 1)));
         self.insert(count);
+    }
+
+    fn seen(&self) -> impl Iterator<Item = &PointCount> + Clone {
+        self.points.iter().filter(|it| it.calls > 0)
+    }
+
+    /// Returns whether `target` was missed, and no trace has had as many calls as it needs.
+    pub(crate) fn has_lost(&self, target: &TraceTarget) -> bool {
+        let mut missed = self.points.iter().filter(|it| it.tries != it.hits);
+        missed.any(|it| it.covers(&target.point) && it.calls < target.occurrence)
     }
 
     /// Returns the next rank, while a point lacks a try at its first, last or a random call. The
@@ -102,14 +112,14 @@ impl PointSet {
             .points
             .iter()
             .any(|it| it.tries(kind) < it.calls.min(3));
-        let best = self.points.iter().map(|it| it.rank(kind)).min();
+        let best = self.seen().map(|it| it.rank(kind)).min();
         best.filter(|_| is_open)
     }
 
     /// Takes the rarest point of the lowest rank. Its tries go through the first call, the last one
     /// and a random one.
     pub(crate) fn choose(&self, kind: NemesisKind, random: &mut Rng) -> Option<TraceTarget> {
-        let points = self.points.iter();
+        let points = self.seen();
         let count =
             points.min_by_key(|it| (it.rank(kind), it.tries.len(), it.calls, random.u32(..)))?;
         // Normal work has no last call, and seldom reaches its highest count again.
@@ -156,8 +166,10 @@ impl PointTable {
         self.0.is_empty()
     }
 
-    pub(crate) fn has_points(&self) -> bool {
-        self.0.iter().any(|set| !set.points.is_empty())
+    /// Returns whether an activity was traced, and made no file call.
+    pub(crate) fn has_no_calls(&self, during: Activity) -> bool {
+        let sets = self.0.iter().filter(|set| set.during == during);
+        sets.map(|set| set.seen().count()).max() == Some(0)
     }
 
     pub(crate) fn get(&self, role: &str, during: Activity) -> Option<&PointSet> {
@@ -193,12 +205,12 @@ impl PointTable {
     pub(super) fn remark(&self) -> Option<Evidence> {
         let mut roles = BTreeMap::<_, usize>::new();
         for set in &self.0 {
-            *roles.entry(&set.role).or_default() += set.points.len();
+            *roles.entry(&set.role).or_default() += set.seen().count();
         }
         roles.retain(|_, points| *points == 0);
         let names = listed(roles.keys());
-        let mut points = self.0.iter().flat_map(|set| &set.points);
-        let text = if self.has_points() && points.all(|it| it.hits.is_empty()) {
+        let mut points = self.0.iter().flat_map(PointSet::seen).peekable();
+        let text = if points.peek().is_some() && points.all(|it| it.hits.is_empty()) {
             "no fault hit any of the file points seen".to_owned()
         } else if roles.is_empty() {
             return None;
@@ -214,7 +226,7 @@ impl fmt::Display for PointTable {
         let all = self
             .0
             .iter()
-            .flat_map(|set| set.points.iter().map(move |it| (set, it)));
+            .flat_map(|set| set.seen().map(move |it| (set, it)));
         let seen = counted(all.clone().count(), "file point", "file points");
         for kind in AIMED_KINDS {
             let hits = all
@@ -287,6 +299,27 @@ mod tests {
         let target = set.choose(Kill, &mut Rng::with_seed(1)).unwrap();
         assert_eq!(target.point.file, "/log (new)");
         assert!(table.remark().is_some());
+    }
+
+    #[test]
+    fn a_missed_target_is_lost_until_its_call_is_seen() {
+        let (mut old, mut new, random) = (
+            PointTable::default(),
+            PointTable::default(),
+            &mut Rng::with_seed(1),
+        );
+        old.entry("db", Recovery).learn(vec![write("/old", 1)]);
+        let mut target = old.0[0].choose(Kill, random).unwrap();
+        target.occurrence = 2;
+        assert!(!old.0[0].has_lost(&target) && !new.has_no_calls(Recovery));
+        let set = new.entry("db", Recovery);
+        set.count_try(target.point.clone(), Kill, false);
+        for calls in 0..3 {
+            new.0[0].learn(vec![write("/old", calls)]);
+            assert_eq!(new.0[0].has_lost(&target), calls < 2);
+            assert_eq!(new.0[0].choose(Kill, random).is_none(), calls == 0);
+            assert_eq!(new.has_no_calls(Recovery), calls == 0);
+        }
     }
 
     #[test]

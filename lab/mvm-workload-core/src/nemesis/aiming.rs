@@ -7,6 +7,7 @@
 use std::{pin::pin, time::Duration};
 
 use async_recursion::async_recursion as boxed;
+use fastrand::Rng;
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_lab_core::{
     fault::NemesisKind,
@@ -320,8 +321,33 @@ impl Nemesis<'_> {
 
     fn with_target(&mut self, fault: &PlannedFault, machine: &str) -> Option<Aim> {
         let mut aim = fault.aim.clone()?;
-        aim.target = aim.target.or_else(|| self.choose(fault, machine));
+        let recorded = self.substitute(fault).map(|it| it.0).or(aim.target);
+        aim.target = recorded.or_else(|| self.choose(fault, machine));
         Some(aim)
+    }
+
+    /// If a recorded target is gone, returns the next of its activity, and whether any is untried.
+    fn substitute(&self, fault: &PlannedFault) -> Option<(TraceTarget, bool)> {
+        let (aim, kind) = (fault.aim.as_ref()?, fault.action.kind());
+        let (old, coverage) = (aim.target.as_ref()?, self.traffic.coverage());
+        let role = self.role(fault, fault.traced_machine());
+        let set = coverage.points.get(&role, aim.during)?;
+        (self.machines.spec.request.reaims && set.has_lost(old)).then_some(())?;
+        let seed = self.record.seed ^ self.spans.len() as u64;
+        let mut new = set.choose(kind, &mut Rng::with_seed(seed))?;
+        new.hold_ms = old.hold_ms;
+        Some((new, set.best_untried(kind).is_some()))
+    }
+
+    /// Returns a brief copy of the last of `faults` and its operation, if a substitute is untried.
+    pub(crate) fn substitute_burst(&self, faults: &[PlannedFault]) -> Option<Vec<PlannedFault>> {
+        self.substitute(faults.last()?).filter(|it| it.1)?;
+        let is_pair = matches!(faults.last()?.aims_during()?, Activity::Operation(_));
+        let mut burst = faults.rchunks(1 + usize::from(is_pair)).next()?.to_vec();
+        for fault in &mut burst {
+            (fault.at_ms, fault.lasts_ms) = (GAP_MS, GAP_MS);
+        }
+        Some(burst)
     }
 
     fn choose(&mut self, fault: &PlannedFault, machine: &str) -> Option<TraceTarget> {

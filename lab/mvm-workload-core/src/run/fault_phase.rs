@@ -215,6 +215,15 @@ impl<'a> FaultPhase<'a> {
             (Source::Replay { faults, .. }, _) => {
                 self.expect(faults);
                 self.follow(faults.clone(), time).await?;
+                for last in 0..faults.len() {
+                    while let Some(burst) = self.nemesis.substitute_burst(&faults[..=last]) {
+                        let before = self.traffic.coverage().points.clone();
+                        self.follow(burst, Duration::ZERO).await?;
+                        if self.traffic.coverage().points == before {
+                            break;
+                        }
+                    }
+                }
             }
         }
         for _ in 0..EXTENSIONS {

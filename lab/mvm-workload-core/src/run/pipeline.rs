@@ -125,6 +125,16 @@ impl Pipeline<'_> {
         self.is_complete &= members.is_some();
         // A script may continue after a violation.
         self.report(machines.heal().await.map_err(errors::of_faults));
+        if watch::has_traced_harm(self.run) {
+            // It counts only if it recurs untraced, and the last start may have been traced too.
+            for machine in self.run.machines() {
+                machine.end_traces().await;
+            }
+            machines.await_all_servers().await;
+            if machines.start_servers().await.is_ok() {
+                machines.await_all_servers().await;
+            }
+        }
         // The work has ended, because `ready` may write, and members may need the processors.
         if let Some(members) = members
             && !driver.traffic().is_decided()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use mvm_clock::sleep;
 use mvm_lab_core::scenario::{Failure, Outcome, Run};
-use mvm_verdict::{Code, Effect};
+use mvm_verdict::{Code, Effect, Verdict};
 
 use crate::{nemesis::Traffic, spec::Spec};
 
@@ -16,6 +16,13 @@ pub(super) fn has_harm(run: &Run) -> bool {
     let conclusion = run.conclusion();
     let mut findings = conclusion.findings().iter();
     findings.any(|it| it.effect == Effect::Failed || !it.evidence.doubts.is_empty())
+}
+
+/// Returns whether the run has not failed, but has harm that a tracer may have caused.
+pub(super) fn has_traced_harm(run: &Run) -> bool {
+    let all = run.conclusion();
+    let mut doubts = all.findings().iter().flat_map(|it| &it.evidence.doubts);
+    all.verdict() == Verdict::Unknown && doubts.any(|it| it.code == Code::Traced)
 }
 
 /// Reports harm to `traffic`, and returns once the machines cannot continue.

@@ -69,7 +69,9 @@ pub(super) fn load(name: &str, arguments: &TestArgs) -> CommandResult<(Test, Reg
         return Err(Excluded(name.to_owned(), flag).into());
     }
     let load = |it: &Record| -> CommandResult<_> {
-        let test = Test::load(it.test.as_ref(), it.request(), true, &BTreeMap::new())?;
+        let mut request = it.request();
+        request.reaims = true;
+        let test = Test::load(it.test.as_ref(), request, true, &BTreeMap::new())?;
         Ok((Spec::new(&test.scenario.topology, it.request())?, test))
     };
     let (record, mut calm) = (&regression.record, regression.record.clone());

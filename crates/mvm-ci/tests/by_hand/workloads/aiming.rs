@@ -27,6 +27,8 @@ fn a_kill_within_an_operation_is_named_and_replayed() {
 
     let fixed = topology.replace(">/data/meta", ">>/data/log");
     let replay = format!("replay {run} --test .");
+    test.write("topology.toml", &topology.replace("/meta", "/moved"));
+    test.expect(&format!("{replay} --repeat 1"), 1, "TORN");
     test.write("topology.toml", &fixed);
     test.expect(&replay, 0, "missed its point: write /data/meta");
     test.write(
