@@ -25,7 +25,8 @@ fn check(file: &str, text: &str, restarts: &str, flags: &[&str]) -> (Project, St
     for words in [
         "did not reach sync *",
         "create /data/new (2)",
-        "rename /data/* (2)",
+        // GNU's `mv` needs two calls to replace a file, and BusyBox's one.
+        "rename /data/* (",
     ] {
         assert!(said.contains(words), "{said}");
     }
