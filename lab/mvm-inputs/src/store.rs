@@ -123,7 +123,7 @@ impl Store {
         self.publish(|path| copy(&mut content, &File::create(path)?))
     }
 
-    /// Removes the least recently used files beyond the store's limit, and tells the cache where
+    /// Removes the least recently used files beyond the limit, and notes in the cache where
     /// the others are.
     pub fn enforce_limit(&self) {
         if let Ok(cache) = private_cache(&self.cache) {

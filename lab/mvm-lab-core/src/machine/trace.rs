@@ -67,7 +67,7 @@ impl Trace {
         self.0.finish().await
     }
 
-    /// Waits for a hit that a test depends on. After a miss, it ends the trace and lists the points.
+    /// Waits for a hit that a test depends on. A miss ends the trace and lists the points.
     #[boxed]
     pub async fn require_hit(&self, allowed: Duration) -> Result<String, Evidence> {
         if let Ok(Some(path)) = timeout(allowed, self.hit()).await {

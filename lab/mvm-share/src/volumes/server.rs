@@ -53,7 +53,7 @@ pub(super) struct VolumeGuest {
     pub(super) observations: Vec<(Observation, String)>,
     pub(super) link: VolumeLink,
     handles: BTreeMap<u64, OpenFile>,
-    /// The watches and directory locks that it has ever reported, and how often.
+    /// The watches and directory locks that it has ever reported, with their counts.
     descriptors: BTreeMap<(u64, unseen::Descriptor), u64>,
     /// The machines with which it has exchanged messages about sockets.
     peers: BTreeSet<BootId>,

@@ -1,4 +1,4 @@
-//! Tells entrypoints that still work after the recovery from those that hang. Their results cannot,
+//! Separates entrypoints that still work after the recovery from hung ones. Their results cannot,
 //! because SDKs report only the first pass of an assertion.
 
 use std::{collections::BTreeMap, time::Duration};
