@@ -178,7 +178,7 @@ fn a_topology_of_complete_literals_is_that_of_its_file() {
 /// Whether a scenario has a model or a level that the released types lack.
 fn is_unreleased(workload: &mvm_topology::WorkloadSection) -> bool {
     workload.client().is_none_or(|client| {
-        ["stream", "increasing-ids"].contains(&client.kind.to_string().as_str())
+        ["kv", "stream", "increasing-ids"].contains(&client.kind.to_string().as_str())
             || client.consistency.to_string() == "eventual"
     })
 }
