@@ -41,7 +41,5 @@
   artifacts:
     when: always
     paths: [.mvm-ci/runs]
-    # Cores have the secrets of their processes.
-    exclude: [".mvm-ci/runs/**/.mvm-cores-*/**/*"]
     reports:
       junit: .mvm-ci/junit.xml

@@ -460,8 +460,7 @@ def make_archive(folders: list[Path], results: Path) -> Path:
     """One archive of these folders: machines can make files there that an artifact cannot have."""
     archive = results / f"{results.name}.tar.gz"
     names = [folder.name for folder in folders]
-    # Cores have the secrets of their processes.
-    options = ["--ignore-failed-read", "--exclude=.mvm-cores-*"]
+    options = ["--ignore-failed-read"]
     succeeds("tar", "--create", "--gzip", *options, "--file", archive, "-C", folders[0].parent, *names)
     return archive
 

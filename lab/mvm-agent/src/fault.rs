@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// Begins the name of each directory of cores in the shared directory.
+/// Begins the name of each directory of cores in the shared directory, which the host keeps apart.
 pub const CORES_PREFIX: &str = ".mvm-cores-";
 /// The most memory that a core contains.
 pub const CORE_BYTES_MAX: usize = 64 << 20;

@@ -128,7 +128,8 @@ impl Lab {
         host_memory::check(host, &requests, &measured)?;
 
         // A job's supervisor kills the watcher too, and removes only the job's working directory.
-        let scratch = if topology.machines.iter().any(MachineConfig::is_sandbox) {
+        let is_job = topology.machines.iter().any(MachineConfig::is_sandbox);
+        let scratch = if is_job {
             std::env::current_dir().and_then(|here| scratch::guarded(&here))
         } else {
             scratch::folder_in(&environment.cache)
@@ -154,6 +155,7 @@ impl Lab {
             memory: topology.memory,
             wall_time: Mutex::new(WallTime::new(topology.wall_clock)),
             scratch,
+            cores: (!is_job).then(scratch::folder).and_then(Result::ok),
             resuming: Semaphore::new(max_concurrent_resumes()),
             choices: AtomicU64::new(0),
         });

@@ -18,7 +18,7 @@ mod tests;
 mod view;
 mod volumes;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use mvm_agent::{
     client::{AgentError, ChannelEnd, Share},
@@ -36,6 +36,15 @@ pub use self::{
     view::View,
     volumes::{MachineId, Observation, SharedVolumes, VolumeSession},
 };
+
+/// A folder of the host for [`serve`].
+#[derive(Debug)]
+pub struct ServedFolder {
+    /// The folder.
+    pub path: PathBuf,
+    /// The place of its directories of cores, which may have secrets. Listings omit them.
+    pub cores: Option<PathBuf>,
+}
 
 /// An error that stops a server.
 #[derive(Debug, thiserror::Error)]
@@ -59,7 +68,7 @@ pub async fn serve(
     view: View,
     share: Result<Share<Box<dyn Stream>>, AgentError>,
     machine: String,
-    folder: PathBuf,
+    folder: ServedFolder,
     volumes: Option<VolumeSession>,
     receive: impl FnMut(&[u8]),
     warn: impl FnOnce(String),
@@ -87,14 +96,14 @@ pub async fn serve(
 async fn serve_requests(
     view: View,
     share: Result<Share<Box<dyn Stream>>, AgentError>,
-    folder: &Path,
+    folder: &ServedFolder,
     volumes: Option<&VolumeSession>,
     mut receive: impl FnMut(&[u8]),
 ) -> Result<(), ShareError> {
     let mut share = share?;
     let mut server = FuseServer::open(folder, share.session())
         .map_err(|source| ShareError::Folder {
-            path: folder.to_owned(),
+            path: folder.path.clone(),
             source,
         })?
         .with_view(view);

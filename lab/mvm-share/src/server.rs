@@ -17,6 +17,7 @@ use std::{
     path::Path,
 };
 
+use mvm_agent::fault::CORES_PREFIX;
 use rustix::{
     fs::{
         AtFlags, CWD, Dir, FileType, Mode, OFlags, RawDir, RenameFlags, ResolveFlags, SeekFrom,
@@ -27,6 +28,7 @@ use rustix::{
 };
 
 use crate::{
+    ServedFolder,
     fuse::{
         self, AttributeChange, EntryName, FuseOperation, FuseReply, FuseRequest, MalformedRequest,
     },
@@ -44,6 +46,7 @@ const MODE_BITS: u32 = 0o1777;
 /// The FUSE server for one machine.
 pub(crate) struct FuseServer {
     folder: OwnedFd,
+    cores: Option<OwnedFd>,
     view: View,
     nodes: NodeTable,
     handles: BTreeMap<u64, OpenHandle>,
@@ -68,13 +71,15 @@ struct PinnedNode {
 
 impl FuseServer {
     /// Opens an existing folder. Node ids and handles are valid only within `session`.
-    pub(crate) fn open(folder: &Path, session: u64) -> Result<Self, Errno> {
+    pub(crate) fn open(served: &ServedFolder, session: u64) -> Result<Self, Errno> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let folder = open(folder, flags, Mode::empty())?;
+        let folder = open(&served.path, flags, Mode::empty())?;
+        let cores = served.cores.as_ref();
         // Fail early without openat2, which confinement depends on.
         openat2(&folder, ".", flags, Mode::empty(), beneath())?;
         Ok(Self {
             folder,
+            cores: cores.and_then(|it| open(it, flags, Mode::empty()).ok()),
             view: View::Live,
             nodes: NodeTable::of(session),
             handles: BTreeMap::new(),
@@ -127,14 +132,14 @@ impl FuseServer {
             FuseOperation::Change(change) => self.change(node, &change),
             FuseOperation::ReadLink => self.read_link(node),
             FuseOperation::SymbolicLink { name, target } => {
-                symlinkat(target, self.folder(node)?, name.get())?;
+                symlinkat(target, self.parent(node, name.get())?, name.get())?;
                 self.entry(node, name)
             }
             FuseOperation::MakeNode { name, mode } => {
                 if FileType::from_raw_mode(mode) != FileType::RegularFile {
                     return Err(Errno::PERM);
                 }
-                let folder = self.folder(node)?;
+                let folder = self.parent(node, name.get())?;
                 create(&folder, name, OFlags::WRONLY, mode)?;
                 self.entry(node, name)
             }
@@ -149,7 +154,8 @@ impl FuseServer {
             } => self.rename((node, name), (new_folder, new_name), flags),
             FuseOperation::Link { node: linked, name } => {
                 let (folder, linked_name) = self.nodes.location(linked)?;
-                let (from, to) = (self.folder(folder)?, self.folder(node)?);
+                let from = self.parent(folder, linked_name)?;
+                let to = self.parent(node, name.get())?;
                 linkat(from, linked_name, to, name.get(), AtFlags::empty())?;
                 self.entry(node, name)
             }
@@ -221,7 +227,11 @@ impl FuseServer {
     }
 
     fn find(&mut self, folder: u64, name: EntryName<'_>) -> Result<(u64, FuseReply), Errno> {
-        let stat = statat(self.folder(folder)?, name.get(), AtFlags::SYMLINK_NOFOLLOW)?;
+        let stat = statat(
+            self.parent(folder, name.get())?,
+            name.get(),
+            AtFlags::SYMLINK_NOFOLLOW,
+        )?;
         let node = self
             .nodes
             .record_lookup(folder, name, &self.view.identity(stat))?;
@@ -263,7 +273,7 @@ impl FuseServer {
 
     fn read_link(&self, node: u64) -> Result<FuseReply, Errno> {
         let (folder, name) = self.nodes.location(node)?;
-        let target = readlinkat(self.folder(folder)?, name, Vec::new())?;
+        let target = readlinkat(self.parent(folder, name)?, name, Vec::new())?;
         Ok(FuseReply::content(target.as_bytes()))
     }
 
@@ -273,7 +283,7 @@ impl FuseServer {
         name: EntryName<'_>,
         mode: u32,
     ) -> Result<FuseReply, Errno> {
-        mkdirat(self.folder(node)?, name.get(), Mode::RWXU)?;
+        mkdirat(self.parent(node, name.get())?, name.get(), Mode::RWXU)?;
         let path = self.nodes.path(node)?.join(name.get());
         let made = self.open_beneath(&path, OFlags::PATH | OFlags::DIRECTORY)?;
         // Apply the guest's mode regardless of this process's umask.
@@ -282,7 +292,7 @@ impl FuseServer {
     }
 
     fn remove(&mut self, node: u64, name: EntryName<'_>, how: AtFlags) -> Result<FuseReply, Errno> {
-        unlinkat(self.folder(node)?, name.get(), how)?;
+        unlinkat(self.parent(node, name.get())?, name.get(), how)?;
         self.nodes.record_removal(node, name);
         Ok(FuseReply::empty())
     }
@@ -298,7 +308,8 @@ impl FuseServer {
         if !RenameFlags::NOREPLACE.contains(flags) {
             return Err(Errno::INVAL);
         }
-        let (old, new) = (self.folder(from.0)?, self.folder(to.0)?);
+        let old = self.parent(from.0, from.1.get())?;
+        let new = self.parent(to.0, to.1.get())?;
         renameat_with(old, from.1.get(), new, to.1.get(), flags)?;
         self.nodes.record_rename(from, to);
         Ok(FuseReply::empty())
@@ -312,7 +323,12 @@ impl FuseServer {
         mode: u32,
     ) -> Result<FuseReply, Errno> {
         let is_exclusive = flags & OFlags::EXCL.bits() != 0;
-        let created = create(&self.folder(node)?, name, open_flags(flags), mode);
+        let created = create(
+            &self.parent(node, name.get())?,
+            name,
+            open_flags(flags),
+            mode,
+        );
         let file = match created {
             // Another machine created the file first.
             Err(Errno::EXIST) if !is_exclusive => None,
@@ -423,14 +439,26 @@ impl FuseServer {
         })
     }
 
-    fn folder(&self, node: u64) -> Result<OwnedFd, Errno> {
+    /// Opens the folder of the host that has the entry `name` of `node`.
+    fn parent(&self, node: u64, name: &OsStr) -> Result<OwnedFd, Errno> {
         let path = self.nodes.path(node)?;
-        self.open_beneath(&path, OFlags::PATH | OFlags::DIRECTORY)
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let root = self.root_of(&path.join(name))?;
+        openat2(root, &path, flags, Mode::empty(), beneath())
+    }
+
+    /// Returns the root of a path that begins with `.`.
+    fn root_of(&self, path: &Path) -> Result<&OwnedFd, Errno> {
+        let top = path.iter().nth(1).unwrap_or_default();
+        match top.as_bytes().starts_with(CORES_PREFIX.as_bytes()) {
+            true => self.cores.as_ref().ok_or(Errno::ROFS),
+            false => Ok(&self.folder),
+        }
     }
 
     fn open_beneath(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
         let flags = flags | OFlags::CLOEXEC;
-        openat2(&self.folder, path, flags, Mode::empty(), beneath())
+        openat2(self.root_of(path)?, path, flags, Mode::empty(), beneath())
     }
 
     fn handle(&self, handle: u64) -> Result<&OwnedFd, Errno> {

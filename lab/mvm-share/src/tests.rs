@@ -17,7 +17,7 @@ use rustix::{
 use tempfile::TempDir;
 
 use crate::{
-    HostFiles, HostView, View, ViewSources,
+    HostFiles, HostView, ServedFolder, View, ViewSources,
     fuse::{self, FuseReply, MalformedRequest},
     nodes::ROOT,
     server::FuseServer,
@@ -50,18 +50,23 @@ struct Kernel {
     server: FuseServer,
 }
 
+fn server(outside: &Path, session: u64) -> FuseServer {
+    let (path, cores) = (outside.join("shared"), Some(outside.join("cores")));
+    FuseServer::open(&ServedFolder { path, cores }, session).unwrap()
+}
+
 impl Kernel {
     fn new() -> Self {
         let outside = tempfile::tempdir().unwrap();
         fs::write(outside.path().join("secret"), "secret").unwrap();
         fs::create_dir(outside.path().join("shared")).unwrap();
-        let server = FuseServer::open(&outside.path().join("shared"), 0).unwrap();
+        let server = server(outside.path(), 0);
         Self { outside, server }
     }
 
     /// Replaces the server with one of another session, as if the mount had survived.
     fn start_session(&mut self, session: u64) {
-        self.server = FuseServer::open(&self.host(""), session).unwrap();
+        self.server = server(self.outside.path(), session);
     }
 
     fn host(&self, path: &str) -> PathBuf {
@@ -544,4 +549,20 @@ fn clients_get_the_same_replies_from_another_checkout_and_from_a_record() {
     fs::write(old.join("a.py"), "other").unwrap();
     let evicted = visit(&cache, Some(&old), &first.seen, &names);
     assert_eq!(evicted.missed, [Path::new("/ci/a.py")]);
+}
+
+#[test]
+fn cores_never_reach_the_shared_folder() {
+    let mut kernel = Kernel::new();
+    let make = [words(&[0o700, 0]), text(".mvm-cores-0")].concat();
+    assert_eq!(kernel.ask(MKDIR, ROOT, &make), Err(Errno::ROFS));
+    let cores = kernel.outside.path().join("cores");
+    fs::create_dir(&cores).unwrap();
+    kernel.start_session(1);
+    let folder = long(&kernel.ask(MKDIR, ROOT, &make).unwrap(), 0);
+    let (_, handle) = kernel.create(folder, "db.core", 0o600).unwrap();
+    kernel.write(handle, 0, OFlags::empty(), "secret").unwrap();
+    let core = fs::read(cores.join(".mvm-cores-0/db.core"));
+    assert_eq!(core.unwrap(), b"secret");
+    assert_eq!(kernel.host("").read_dir().unwrap().count(), 0);
 }

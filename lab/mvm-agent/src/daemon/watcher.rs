@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use rustix::process::{Pid, Signal, kill_process, setsid};
 
 use super::sys;
-use crate::fault::CORES_PREFIX;
 use crate::watch::{LINE_BYTES_MAX, Order, ProcessId};
 
 /// Takes orders from an inherited pipe until its writers are gone, then carries out what is left: kills the
@@ -42,18 +41,6 @@ pub fn watch(number: i32) -> io::Result<()> {
         }
     }
     processes.iter().for_each(kill);
-    // Guests choose the names of their cores, so the runner can only name the prefix.
-    let prefixes = paths.iter().filter(|path| path.ends_with(CORES_PREFIX));
-    let directories = prefixes.filter_map(|path| path.parent()?.read_dir().ok());
-    for entry in directories.flatten().flatten() {
-        if entry
-            .file_name()
-            .to_string_lossy()
-            .starts_with(CORES_PREFIX)
-        {
-            remove(&entry.path());
-        }
-    }
     paths.iter().rev().for_each(|path| remove(path));
     Ok(())
 }

@@ -120,14 +120,3 @@ fn half_an_order_is_none() {
     watch(&[line]);
     assert!(process.runs());
 }
-
-#[test]
-fn waiting_cores_are_removed() {
-    let folder = tempfile::tempdir().unwrap();
-    let [prefix, cores, other] =
-        [".mvm-cores-", ".mvm-cores-7", "other"].map(|it| folder.path().join(it));
-    std::fs::create_dir(&cores).unwrap();
-    std::fs::create_dir(&other).unwrap();
-    watch(&[Order::Path(prefix).to_line()]);
-    assert!(other.exists() && !cores.exists());
-}

@@ -10,7 +10,6 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use mvm_agent::fault::CORES_PREFIX;
 use mvm_machine_core::{
     cache::{Cache, ContentKey, Workspace},
     files::{self, FileError},
@@ -184,7 +183,6 @@ impl ClusterStore {
 /// Returns why the cluster, as it is now, depends on something that no checkpoint or key covers.
 pub fn uncacheable_reason(run: &Run) -> Option<&'static str> {
     let shared = fs::read_dir(run.folder.shared());
-    let is_used = |it: fs::DirEntry| !it.file_name().to_string_lossy().starts_with(CORES_PREFIX);
     let mut machines = run.lab.machines_and_routers();
     if machines.any(|machine| machine.member().config.has_uplink()) {
         Some("a machine has a gateway to the host's network or the internet")
@@ -192,7 +190,7 @@ pub fn uncacheable_reason(run: &Run) -> Option<&'static str> {
         Some("a fault is in force")
     } else if run.properties().violation().is_some() {
         Some("a property is violated")
-    } else if shared.is_ok_and(|entries| entries.flatten().any(is_used)) {
+    } else if shared.is_ok_and(|mut entries| entries.next().is_some()) {
         Some("the shared folder is in use")
     } else if run.control.as_ref().is_some_and(|it| it.was_attached()) {
         Some("a terminal was attached to a machine")

@@ -114,6 +114,8 @@ pub(crate) struct Common {
     pub(crate) choices: AtomicU64,
     /// The folder for the machines' memory files and private disks.
     pub(crate) scratch: PathGuard,
+    /// Cores wait here for the verdict, since CI publishes the run directory and the cache.
+    pub(crate) cores: Option<PathGuard>,
     /// Limits the machines that are resumed and configured at once. Like booting, this is
     /// CPU-bound, but it is too short to coordinate with other processes.
     pub(crate) resuming: Semaphore,
@@ -300,7 +302,11 @@ impl Machine {
 
     /// Publishes the agent, and starts the tasks that serve the shared folder and watch the disks.
     pub(crate) fn connect_agent(&self, running: &Running) {
-        let (machine, folder) = (self.name().to_owned(), self.common.folder.shared());
+        let machine = self.name().to_owned();
+        let folder = mvm_share::ServedFolder {
+            path: self.common.folder.shared(),
+            cores: self.common.cores.as_ref().map(|it| it.path().to_owned()),
+        };
         let recorder = self.common.recorder.clone();
         let events = running.monitor_events();
         let disks = self.private_disks();

@@ -1,4 +1,4 @@
-//! Takes directories of cores out of the shared directory, whose content is untrusted.
+//! Takes directories of cores out of the place where they wait, whose content is untrusted.
 
 use std::{
     fs::{self, DirBuilder, Permissions},
@@ -8,21 +8,15 @@ use std::{
 };
 
 use mvm_agent::fault::{CORES_PREFIX, is_plain};
-use mvm_machine_core::process::{Keeper, PathGuard};
-
-use crate::run_folder::RunFolder;
 
 pub(super) const PER_DIRECTORY_MAX: usize = 4;
 
 /// Moves the regular files with plain names to `target`, and returns the first few cores.
-pub(super) fn take(folder: &RunFolder, name: &str, target: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn take(waiting: &Path, name: &str, target: &Path) -> io::Result<Vec<PathBuf>> {
     // Here, guests can no longer replace a file with a link.
-    let private = tempfile::tempdir_in(folder.path())?;
+    let private = tempfile::tempdir_in(waiting)?;
     let source = private.path().join(name);
-    fs::rename(
-        folder.shared().join(format!("{CORES_PREFIX}{name}")),
-        &source,
-    )?;
+    fs::rename(waiting.join(format!("{CORES_PREFIX}{name}")), &source)?;
     if source.is_symlink() {
         return Err(io::ErrorKind::NotADirectory.into());
     }
@@ -45,29 +39,6 @@ pub(super) fn take(folder: &RunFolder, name: &str, target: &Path) -> io::Result<
     Ok(cores)
 }
 
-/// Has the watcher remove the cores that were not taken, if this process is killed.
-pub(crate) fn guard_unused(folder: &RunFolder) -> Option<PathGuard> {
-    let prefix = std::path::absolute(folder.shared().join(CORES_PREFIX)).ok()?;
-    Keeper::get().ok()?.guard_path(&prefix).ok()
-}
-
-/// Removes the cores that were not taken.
-pub(crate) fn remove_unused(folder: &RunFolder) {
-    for entry in fs::read_dir(folder.shared())
-        .into_iter()
-        .flatten()
-        .flatten()
-    {
-        if entry
-            .file_name()
-            .to_string_lossy()
-            .starts_with(CORES_PREFIX)
-        {
-            let _ = fs::remove_dir_all(entry.path());
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
@@ -77,8 +48,8 @@ mod tests {
     #[test]
     fn only_regular_files_with_plain_names_are_taken() {
         let runs = tempfile::tempdir().unwrap();
-        let folder = RunFolder::create(runs.path(), "t").unwrap();
-        let saved = |name| folder.shared().join(format!("{CORES_PREFIX}{name}"));
+        let folder = runs.path().join("waiting");
+        let saved = |name| folder.join(format!("{CORES_PREFIX}{name}"));
         fs::create_dir_all(saved("0")).unwrap();
         fs::write(saved("0/db.7.core"), "").unwrap();
         fs::write(saved("0/a\nb.7.core"), "").unwrap();

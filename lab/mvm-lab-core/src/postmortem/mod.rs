@@ -1,6 +1,6 @@
 //! Gathers cores, stacks, logs and files after the verdict of a run that did not pass.
 //!
-//! Guests save cores in the shared directory. `cores` takes them from there, and `gdb` reads them.
+//! Guests save cores through the shared directory. `cores` takes them from there, and `gdb` reads them.
 
 mod collect;
 mod cores;
@@ -16,7 +16,6 @@ use mvm_inputs::cores_of;
 use mvm_machine_core::stepping::Conductor;
 use mvm_verdict::{Code, Conclusion, Verdict};
 
-pub(crate) use self::cores::{guard_unused, remove_unused};
 pub use self::gdb::Core;
 use crate::{
     machine::{Machine, MachineError},
@@ -161,7 +160,13 @@ pub async fn take_core(
 
 async fn read_cores(run: &Run, machine: &str, name: &str, target: &Path) -> io::Result<Vec<Core>> {
     let mut all = Vec::new();
-    for path in cores::take(&run.folder, name, target)? {
+    let waiting = run
+        .lab
+        .common
+        .cores
+        .as_ref()
+        .ok_or(io::ErrorKind::NotFound)?;
+    for path in cores::take(waiting.path(), name, target)? {
         all.extend(mvm_clock::on_host(Core::read(machine, &path, run.is_trusted())).await);
     }
     Ok(all)

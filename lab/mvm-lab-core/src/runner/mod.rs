@@ -193,7 +193,6 @@ struct ActiveRun {
     /// Repeats the run with its random choices.
     command: Vec<String>,
     folder: RunFolder,
-    _cores: Option<mvm_machine_core::process::PathGuard>,
     recorder: Recorder,
     tracker: Option<ReplayTracker>,
     inputs: Arc<RunInputs>,
@@ -258,7 +257,6 @@ impl ActiveRun {
             options,
             seed,
             command,
-            _cores: postmortem::guard_unused(&folder),
             folder,
             recorder,
         })
@@ -467,7 +465,6 @@ impl ActiveRun {
                 },
             }
         }
-        postmortem::remove_unused(&self.folder);
         let report = Report {
             scenario: self.scenario,
             conclusion,

@@ -180,7 +180,10 @@ impl ClientMachine {
             View::Host(Box::new(view)),
             share,
             NAME.to_owned(),
-            "/".into(),
+            mvm_share::ServedFolder {
+                path: "/".into(),
+                cores: None,
+            },
             None,
             recorder.properties().receiver(NAME),
             move |text| recorder.record(Event::Warning { text }),

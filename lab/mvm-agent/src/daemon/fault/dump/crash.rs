@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use super::{elf::Core, memory, store};
 use crate::daemon::fault::process::text;
-use crate::fault::{CORE_BYTES_MAX, CORES_PREFIX, CRASH_REPORT, Crash, DUMP_BEGINS, DUMP_ENDS};
-use crate::protocol::SHARED_FOLDER;
+use crate::fault::{CORE_BYTES_MAX, CRASH_REPORT, Crash, DUMP_BEGINS, DUMP_ENDS};
 
 /// The usual and the strict limit of the time by which a core delays the end of a process.
 const DELAY: Duration = Duration::from_millis(500);
@@ -59,11 +58,7 @@ fn capture(pid: i32, lock: &File, head: &mut Vec<u8>) -> Option<(usize, Core)> {
     lock.lock_shared().ok()?;
     let mut core = Core::of_kernel(io::stdin(), head)?;
     let work = move || {
-        let entries = fs::read_dir(SHARED_FOLDER).ok()?.flatten();
-        let earlier =
-            entries.filter(|it| it.file_name().to_string_lossy().starts_with(CORES_PREFIX));
-        let number =
-            (earlier.count()..CORES_MAX).find(|it| store::create(&it.to_string()).is_ok())?;
+        let number = (0..CORES_MAX).find(|it| store::create(&it.to_string()).is_ok())?;
         let is_large = is_alone && number < LARGE_CORES_MAX;
         let bytes = if is_large {
             CORE_BYTES_MAX
