@@ -6,7 +6,7 @@ use std::{
     fs::{self, DirBuilder},
     hash::{BuildHasher as _, RandomState},
     io,
-    os::unix::fs::DirBuilderExt as _,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
     path::{Path, PathBuf},
     sync::LazyLock,
 };
@@ -32,15 +32,25 @@ fn apart() -> Option<io::Result<Cache>> {
             below("XDG_STATE_HOME", "mvm-ci"),
             below("HOME", ".local/state/mvm-ci"),
         ];
-        let mut absolute = named.into_iter().flatten().filter(|it| it.is_absolute());
-        let temporary = || Cache::at(tempfile::tempdir().ok()?.keep()).ok();
+        let absolute = named.into_iter().flatten().filter(|it| it.is_absolute());
         absolute
-            .find_map(|it| Cache::at(it).ok())
-            .or_else(temporary)
+            .flat_map(Cache::at)
+            .find(|it| tempfile::tempfile_in(it.root()).is_ok())
+            .or_else(|| temporary(&env::temp_dir()))
     });
     let error = || io::Error::other("set XDG_STATE_HOME to a writable directory");
     let is_private = env::var("MVM_CI_PRIVATE").is_ok_and(|it| it == "1" || it == "true");
     (!is_private).then(|| STATE.clone().ok_or_else(error))
+}
+
+/// Returns the user's one directory in `parent`, unless another user could have prepared it.
+fn temporary(parent: &Path) -> Option<Cache> {
+    let user = tempfile::tempfile_in(parent).ok()?.metadata().ok()?.uid();
+    let path = parent.join(format!("mvm-ci-state-{user}"));
+    let _ = DirBuilder::new().mode(0o700).create(&path);
+    let found = fs::symlink_metadata(&path).ok()?;
+    let is_own = found.is_dir() && found.uid() == user && found.mode().trailing_zeros() >= 6;
+    is_own.then(|| Cache::at(path).ok())?
 }
 
 /// Returns the cache that has the kept inputs of `cache`.
@@ -88,4 +98,20 @@ pub fn cores_of(run: &Path) -> io::Result<PathBuf> {
         .mode(0o700)
         .create(&shelf)?;
     Ok(shelf.join(cores_key(run)?.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn commands_without_a_home_share_one_closed_directory() {
+        let parent = tempfile::tempdir().unwrap();
+        let [first, second] = [(); 2].map(|()| temporary(parent.path()).unwrap());
+        assert_eq!(first.root(), second.root());
+        fs::set_permissions(first.root(), fs::Permissions::from_mode(0o777)).unwrap();
+        assert!(temporary(parent.path()).is_none());
+    }
 }

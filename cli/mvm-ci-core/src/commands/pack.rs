@@ -42,7 +42,7 @@ enum PackError {
     #[error("could not pack {}: it is not the directory of a run that has ended", quoted(.0.display()))]
     NoRun(PathBuf),
     #[error(
-        "could not pack the run: this cache lacks {}; pack it where it ran, or pack a replay",
+        "could not pack the run: {} is not kept on this host; pack it where it ran, or pack a replay",
         quoted(.0)
     )]
     Missing(String),
@@ -77,7 +77,12 @@ pub(super) fn pack(arguments: &PackArgs) -> CommandResult<CommandOutcome> {
         return Err(PackError::Occupied(output).into());
     }
     let items = pack::items(&folder, index.as_ref(), &store)?;
-    let warnings = warnings(&items, index.as_ref())?;
+    let mut warnings = warnings(&items, index.as_ref())?;
+    if run::read_verdict(&folder)["cores"][0].is_object()
+        && !items.iter().any(|it| it.name.starts_with("run/cores/"))
+    {
+        warnings.push("the run's cores are no longer kept; pack a replay to get new ones".into());
+    }
     let bytes = write(&items, &output)
         .with_context(|| format!("could not write {}", quoted(output.display())))?;
     let mut text = listing(&items);

@@ -41,7 +41,7 @@ const DISK: &str = "an empty disk";
 #[derive(Debug, thiserror::Error)]
 pub enum InputsError {
     /// The input with this name is not available.
-    #[error("could not use the recorded inputs: {} was not kept, or is not in this cache", quoted(.0))]
+    #[error("could not use the recorded inputs: {} is not kept on this host", quoted(.0))]
     Missing(String),
     /// The images have another agent.
     #[error("could not use the recorded inputs: they need mvm-ci {}, and this is {current}", .recorded.escape_debug())]

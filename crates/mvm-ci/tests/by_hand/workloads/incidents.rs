@@ -199,8 +199,8 @@ fn cores_and_inputs_stay_out_of_what_is_published() {
     command.env_remove("CI").env_remove("MVM_CI_PRIVATE");
     let output = command.env("XDG_STATE_HOME", state.path()).output();
     assert_eq!(output.unwrap().status.code(), Some(1));
-    let run = test.0.path().join("mvm-ci-runs/failed");
-    assert!(run.join("one.stacks.txt").exists() && !run.join("cores").exists());
+    let run = test.0.path().join("mvm-ci-runs/latest/failure");
+    assert!(run.join("verdict.json").exists() && !run.join("cores").exists());
     for shelf in ["mvm-ci/cores", "mvm-ci/inputs"] {
         assert_ne!(state.path().join(shelf).read_dir().unwrap().count(), 0);
     }
