@@ -100,8 +100,11 @@ impl VolumeServer {
         };
         let reply = request.operation.and_then(|operation| {
             let events = self.events(node, &operation);
-            self.execute(call, operation)
-                .inspect(|_| self.note_events(call, events))
+            let removed = self.removed_by(node, &operation);
+            self.execute(call, operation).inspect(|_| {
+                self.note_events(call, events);
+                self.end_own_watches(machine, removed);
+            })
         });
         match reply {
             Err(Errno::NOSPC) => self.observe(call, Observation::Full),

@@ -393,6 +393,22 @@ fn an_ended_watch_counts_in_a_failure_unless_it_was_retracted() {
 }
 
 #[test]
+fn a_watch_misses_only_a_removal_by_another_machine() {
+    for remover in [0, 1] {
+        let (_folder, volumes, mut kernels) = two_kernels();
+        let line = format!("inotify wd:0 ino:{:x} sdev:0 mask:400", kernels[0].node);
+        let line = [VolumeLink::DESCRIPTOR, line.as_bytes()].concat();
+        kernels[0].link.push(line);
+        for kernel in &mut kernels {
+            kernel.ask(RELEASE, kernel.node, &[longs(&[kernel.handle, 0, 0])]);
+        }
+        assert_eq!(kernels[remover].ask(UNLINK, ROOT, &[text("f")]), DONE);
+        volumes.check_descriptors(&[], true);
+        assert_eq!(volumes.observations(0).len(), remover);
+    }
+}
+
+#[test]
 fn locks_of_a_directory_conflict_between_machines() {
     for (kind, other, expected) in [("READ", 1, 0), ("WRITE", 0, 0), ("WRITE", 1, 1)] {
         let (_folder, volumes, _) = two_kernels();

@@ -64,6 +64,37 @@ impl VolumeServer {
         }
     }
 
+    /// Returns the node that loses a link if an operation succeeds.
+    pub(super) fn removed_by(&self, node: u64, operation: &FuseOperation<'_>) -> Option<u64> {
+        use FuseOperation as Op;
+        let entry = match operation {
+            Op::Unlink(name) | Op::RemoveFolder(name) => (node, name.bytes()),
+            Op::Rename {
+                new_folder,
+                new_name,
+                ..
+            } => (*new_folder, new_name.bytes()),
+            _ => return None,
+        };
+        self.tree.find(entry).ok()
+    }
+
+    /// Forgets the watches of what a machine has removed itself, if they have missed nothing.
+    pub(super) fn end_own_watches(&mut self, machine: MachineId, removed: Option<u64>) {
+        let inode = removed.and_then(|node| self.tree.get(node).ok());
+        let Some(inode) = inode.filter(|it| it.links == 0) else {
+            return;
+        };
+        let missed = inode
+            .missed
+            .get(&machine)
+            .map_or(0, |it| it.since_first_use);
+        self.guests[machine].descriptors.retain(|&(node, kind), _| {
+            Some(node) != removed
+                || !matches!(kind, Descriptor::Watch { mask } if mask & missed == 0)
+        });
+    }
+
     /// Records a request. Adding a watch and copying are among them, so they miss no earlier event.
     pub(super) fn note_events(&mut self, call: Call, events: Vec<(u64, u64)>) {
         if let Ok(inode) = self.tree.get_mut(call.node) {
