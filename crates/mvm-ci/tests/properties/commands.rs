@@ -131,7 +131,11 @@ fn a_harness_without_templates_needs_a_result() {
 #[test]
 fn a_checker_must_still_work_after_the_recovery() {
     let get = "wget -q -O /dev/null http://127.0.0.1:81/hosts";
-    for (work, code, words) in [(":", 3, "on one may have hung"), (get, 0, "passed")] {
+    for (work, code, words) in [
+        (":", 3, "on one may have hung"),
+        ("exit", 3, "the checker has exited"),
+        (get, 0, "passed"),
+    ] {
         let script = format!(
             r#"echo '{{"antithesis_assert": {{"message": "v", "assert_type": "always",' \
                 '"hit": true, "condition": true}}}}' >>sdk.jsonl

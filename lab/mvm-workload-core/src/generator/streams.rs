@@ -36,10 +36,13 @@ impl Generator {
         self.streams.subscriptions.has_delivered
     }
 
+    /// Returns a poll from the latest gap, if one is due after an outage.
+    pub(crate) fn reread(&mut self, client: usize) -> Option<Invocation> {
+        let (key, argument) = self.streams.subscriptions.reread(client)?;
+        Some(Invocation::new(POLL, Some(key), argument))
+    }
+
     pub(super) fn send_or_poll(&mut self, client: usize) -> Invocation {
-        if let Some((key, argument)) = self.streams.subscriptions.reread(client) {
-            return Invocation::new(POLL, Some(key), argument);
-        }
         if self.choose() == POLL {
             return self.poll(client);
         }

@@ -94,6 +94,27 @@ impl Episode {
         schedule
     }
 
+    /// Like [`Episode::schedule`]. The long episode has long cuts, and all kinds, because it may be
+    /// the only one that reaches the checks.
+    pub(crate) fn schedule_for_commands(
+        &self,
+        shape: &Shape,
+        time: Duration,
+        section: &FaultSection,
+    ) -> Vec<PlannedFault> {
+        let Some(long) = self.time.filter(|_| self.is_long) else {
+            return self.schedule(shape, time);
+        };
+        let mut planner = self.planner(shape);
+        let mut schedule = match section.failover {
+            None => planner.fill_with_long_cuts(long),
+            Some(_) => planner.fill(long),
+        };
+        planner.cover(&mut schedule, &shape.kinds);
+        planner.cover_roles(&mut schedule, |_, _| false);
+        schedule
+    }
+
     /// Returns `shape` with the measured costs in place of its estimates.
     pub(crate) fn weigh(&self, shape: &Shape) -> Shape {
         let weights = shape.weights.updated(&self.weights);

@@ -291,6 +291,8 @@ impl PoolState {
     /// Returns the load that results from those of the burst and of the mix.
     pub(super) const fn load(&self) -> Load {
         match (self.load, self.generator.mix.load) {
+            // Each side of a cut needs operations.
+            (load, Load::Idle) if !self.disturbed.is_empty() => load,
             (Load::Normal, mixed) | (_, mixed @ Load::Idle) if self.is_mixed => mixed,
             (load, _) => load,
         }
@@ -319,6 +321,11 @@ impl PoolState {
         let can_probe = |read: &mut Invocation| self.is_mixed && slot.supports(read.function);
         if let Some(read) = self.probes.pop_if(can_probe) {
             return Some(read);
+        }
+        if slot.supports(Function::Read)
+            && let Some(poll) = self.generator.reread(client)
+        {
+            return Some(poll);
         }
         let can_dequeue = slot.supports(Function::Dequeue);
         if self.generator.is_queue() && (self.backlog.only_grows() || !can_dequeue) {

@@ -113,7 +113,7 @@ impl Activity {
     }
 
     /// The checkers are the machines with assertions that are no servers, or else the servers. Each
-    /// that has checked something after the set-up must work or have finished, and at least one.
+    /// that has checked something after the set-up must work or have finished, and if none works, all.
     pub(super) fn idle_checkers<'a>(&self, asserting: &'a BTreeMap<String, bool>) -> Vec<&'a str> {
         let [mut clients, mut servers] = [Vec::new(), Vec::new()];
         for (name, &has_checked) in asserting {
@@ -128,10 +128,19 @@ impl Activity {
             }
         }
         let mut checkers = if clients.is_empty() { servers } else { clients };
-        if checkers.iter().any(|(_, state, _)| *state != State::Idle) {
-            checkers.retain(|&(_, state, has_checked)| state == State::Idle && has_checked);
-        }
+        let has_work = checkers.iter().any(|it| it.1 == State::Working);
+        checkers
+            .retain(|&(_, state, has_checked)| state == State::Idle && (has_checked || !has_work));
         Vec::from_iter(checkers.into_iter().map(|(name, ..)| name.as_str()))
+    }
+
+    /// Returns whether a checker has exited, and no other client with assertions still works.
+    pub(super) fn has_quit(&self, asserting: &BTreeMap<String, bool>) -> bool {
+        let states = asserting.iter();
+        let mut all = states.filter_map(|(name, &has)| Some((*self.0.get(name)?, has)));
+        all.clone()
+            .all(|((state, is_server), _)| is_server || state != State::Working)
+            && all.any(|((state, _), has_checked)| state == State::Finished && has_checked)
     }
 }
 
@@ -159,6 +168,7 @@ mod tests {
             ((Idle, false, true), (Working, false, true), "a"),
             ((Idle, true, true), (Working, true, true), "a"),
             ((Idle, false, false), (Finished, false, false), "a"),
+            ((Idle, false, false), (Finished, false, true), "a"),
             ((Idle, false, false), (Working, false, false), ""),
             ((Idle, true, true), (Finished, true, true), ""),
         ] {

@@ -10,7 +10,7 @@ use mvm_lab_core::{
     scenario::{Outcome, Run},
 };
 use mvm_text::duration::show;
-use mvm_verdict::{Code, Evidence, Scope};
+use mvm_verdict::{Code, Evidence, Level, Scope};
 
 use super::{
     cluster::starts_slowly, recovery::Recovery, status::with_status, suspicion::until_suspected,
@@ -138,7 +138,10 @@ impl<'a> FaultPhase<'a> {
     pub(super) fn watch_reads(&self) -> impl Future<Output = Option<()>> + use<'a> {
         let (traffic, request, machines) =
             (self.traffic, &self.spec.request, self.recovery.machines);
-        let patience = self.episode.as_ref().and_then(|episode| episode.patience);
+        // A stream with a retention limit always seems to lose events.
+        let may_discard = self.run.level(&Evidence::new(Code::StreamGap, "")) == Level::Allow;
+        let episode = self.episode.as_ref().filter(|_| !may_discard);
+        let patience = episode.and_then(|episode| episode.patience);
         let (position, kinds) = (self.nemesis.position(), self.nemesis.shape.kinds.clone());
         async move {
             let patience = patience.filter(|_| !request.keep_going)?;
@@ -201,9 +204,9 @@ impl<'a> FaultPhase<'a> {
             }
             (Source::Seed | Source::Hunt(_), Some(episode)) => {
                 let shape = &self.nemesis.shape;
-                let schedule = match (episode.time, self.traffic, spec.faults.failover) {
-                    (Some(long), Traffic::Commands(_), None) if episode.is_long => {
-                        episode.planner(shape).fill_with_long_cuts(long)
+                let schedule = match self.traffic {
+                    Traffic::Commands(_) => {
+                        episode.schedule_for_commands(shape, time, &spec.faults)
                     }
                     _ => episode.schedule(shape, time),
                 };

@@ -240,10 +240,10 @@ impl<'a> Episodes<'a> {
         if self.varies_lengths()
             && let (Some(took), Ok(record)) = (faults_took.get(), Record::read(&report.folder))
         {
-            setup
-                .hunt
-                .budget()
-                .observe(Duration::from_millis(record.time_ms), *took);
+            // The first episode has all kinds, however long they take.
+            let ends = record.faults.iter().map(|fault| fault.end_ms());
+            let scheduled = Duration::from_millis(ends.fold(record.time_ms, u64::max));
+            setup.hunt.budget().observe(scheduled, *took);
         }
         Ok(Attempt {
             number,

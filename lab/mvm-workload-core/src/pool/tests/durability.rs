@@ -375,3 +375,20 @@ fn only_long_cuts_and_failovers_need_a_reconciliation() {
         assert_eq!(system.reconciliation(), expected.map(Duration::from_secs));
     }
 }
+
+#[test]
+fn an_idle_episode_has_load_during_a_cut() {
+    let mut state = working("register");
+    (state.is_mixed, state.generator.mix.load) = (true, Load::Idle);
+    assert_eq!(state.load(), Load::Idle);
+    state.disturbed = vec!["n1".to_owned()];
+    assert_eq!(state.load(), Load::Normal);
+}
+
+#[test]
+fn clients_wait_while_their_server_is_at_its_limit() {
+    let mut state = working("register");
+    (state.is_mixed, state.throttle) = (true, crate::pool::throttle::Throttle::new(2, 1));
+    let invoked = [0, 1, 2].map(|client| state.invoke(client).is_some());
+    assert_eq!(invoked, [true, true, false]);
+}

@@ -96,3 +96,17 @@ async fn a_server_that_never_delivers_the_last_value_is_named() {
         never = pool.run(observer) => match never {},
     }
 }
+
+#[test]
+fn any_client_subscribes_again_as_soon_as_an_outage_ends() {
+    for client in 0..3 {
+        let mut state = working("stream");
+        for answer in [Answer::fail("refused"), Answer::ok(json!([]))] {
+            let open = state.invoke(client).unwrap();
+            state.complete(client, &open, &answer);
+        }
+        let polls = [(); 2].map(|()| state.invoke(client).unwrap().invocation);
+        assert!(polls[0].is_read() && polls[1].is_read() && polls[0].key != polls[1].key);
+        assert_eq!(state.generator.reread(client), None);
+    }
+}

@@ -300,7 +300,8 @@ impl<'a> CommandDriver<'a> {
         let first_end = ends.min();
         let (log, machines) = (self.run.properties(), self.run.machines());
         let last_check = machines.filter_map(|it| log.last_check(it.name())).max();
-        if let Some(text) = self.lack_of_checks() {
+        let has_late_result = last_check >= first_end;
+        if let Some(text) = self.lack_of_checks(has_late_result) {
             Some(match nemesis.origin {
                 // One subject, so that only an episode with both a result and work closes the gap.
                 Origin::Episode => Evidence::new(Code::MissingOperation, text).about("assertion"),
@@ -308,7 +309,7 @@ impl<'a> CommandDriver<'a> {
                     Evidence::new(Code::NothingTested, text)
                 }
             })
-        } else if !runner.has_commands() && last_check < first_end {
+        } else if !runner.has_commands() && !has_late_result {
             let text = "no assertion reported a result after the first fault, so the entrypoints \
                         may not have reached their checks again (SDKs report only a first pass)";
             Some(Evidence::new(Code::PartialCoverage, text).about(text))
@@ -323,15 +324,21 @@ impl<'a> CommandDriver<'a> {
         }
     }
 
-    fn lack_of_checks(&self) -> Option<String> {
+    fn lack_of_checks(&self, has_late_result: bool) -> Option<String> {
         let asserting = self.run.properties().snapshot().asserting;
-        let idle = self.activity.get()?.idle_checkers(&asserting);
+        let activity = self.activity.get()?;
+        let idle = activity.idle_checkers(&asserting);
         // Work cannot replace a result, since a workload may check only at its end.
         if !self.has_result() {
             let text = "the run proves nothing: there are no test commands, and no program \
                         reported the result of an assertion after the set-up. If that takes \
                         longer, raise --time or --for. If checks report only violations, or first \
                         passed during the set-up, add a \"sometimes\" assertion after them";
+            return Some(text.to_owned());
+        }
+        if !has_late_result && activity.has_quit(&asserting) {
+            let text = "the checker has exited, and reported no result after the first fault; if \
+                        it ran on, add a \"sometimes\" assertion at its end";
             return Some(text.to_owned());
         }
         (!idle.is_empty()).then(|| {
