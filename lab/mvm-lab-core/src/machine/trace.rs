@@ -62,6 +62,12 @@ impl Trace {
         self.0.stage() == Stage::Holding
     }
 
+    /// Returns whether all traced processes have ended. Ask before [`Trace::finish`].
+    pub fn has_lost_processes(&self) -> bool {
+        let progress = self.0.progress.get();
+        progress.stage == Stage::Ended && progress.report.error.is_none()
+    }
+
     /// Ends the trace, and waits until the tracer has detached.
     pub async fn finish(&self) -> TraceReport {
         self.0.finish().await
@@ -272,11 +278,11 @@ impl TraceState {
     }
 
     fn detach(&self) {
-        let has_tracer = self.stage() > Stage::AwaitsBoot;
-        self.advance(if has_tracer {
-            Stage::Detaching
-        } else {
-            Stage::Ended
+        self.progress.modify(|it| {
+            it.stage = match it.stage {
+                Stage::AwaitsBoot => Stage::Ended,
+                stage => stage.max(Stage::Detaching),
+            };
         });
     }
 

@@ -29,8 +29,9 @@ const FULL_DISK_AFTERMATH: Duration = Duration::from_secs(30);
 const KILL_AFTERMATH: Duration = Duration::from_secs(300);
 /// Exits stay expected for this time after an outage, as a server may take long to shut down.
 const OPERATION_AFTERMATH: Duration = Duration::from_secs(30);
-/// A process that a tracer has disturbed may take this long to end, and to be reported.
-const TRACE_AFTERMATH: Duration = Duration::from_secs(5);
+/// A process that a tracer has disturbed may take this long to end, and to be reported; a unit,
+/// whose journal lags, the second time.
+const TRACE_AFTERMATH: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(30)];
 /// Many programs panic after a failed assertion. The end of a service is reported within the first
 /// time, and that of a unit, whose journal lags, within the second.
 const KNOWN_FAILURE_AFTERMATH: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
@@ -53,7 +54,10 @@ impl IncidentDetector {
         detector.log.policy = topology.policy();
         for config in &topology.machines {
             let services = config.services.iter().map(|service| service.name.clone());
-            detector.machine(&config.name).services = services.collect();
+            let machine = detector.machine(&config.name);
+            machine.services = services.collect();
+            machine.has_journal = config.container.is_none()
+                && config.image.unwrap_or(topology.image.kind).has_systemd();
         }
         if let Some(section) = &topology.workload {
             detector.set_patterns(section);
@@ -141,19 +145,16 @@ impl IncidentDetector {
         let Some(machine) = self.machines.get_mut(name) else {
             return;
         };
-        // Processes that start from now on owe nothing to the traces that have ended.
-        if let Activity::Connected | Activity::ServiceStarting(_) | Activity::Killing(_) = activity
-        {
-            for (_, last) in &mut machine.traces {
-                *last = last.map(|last| last.min(milliseconds(now)));
-            }
+        if let Activity::Connected | Activity::ServiceStarting(_) = activity {
+            machine.forget_traces(milliseconds(now));
         }
         let boot = &mut machine.boot;
         match activity {
             Activity::Tracing => machine.traces.push((milliseconds(now), None)),
             Activity::Traced => {
                 if let Some((_, last)) = machine.traces.iter_mut().find(|it| it.1.is_none()) {
-                    *last = Some(milliseconds(now + TRACE_AFTERMATH));
+                    let aftermath = TRACE_AFTERMATH[usize::from(machine.has_journal)];
+                    *last = Some(milliseconds(now + aftermath));
                 }
             }
             Activity::Connected => {
@@ -431,6 +432,10 @@ impl IncidentDetector {
                 .boot
                 .last_kill
                 .is_some_and(|kill| at < kill + KILL_AFTERMATH);
+        // Its last lines have arrived only now.
+        if was_killed {
+            machine.forget_traces(milliseconds(at));
+        }
         // A kill during a dump must not hide the crash, so the kernel's report then counts.
         let kill = machine.boot.last_kill.filter(|_| was_killed);
         let mut own = self.pending.iter().filter(|it| it.machine == name);

@@ -39,6 +39,7 @@ pub enum ExpectedEnds {
 pub(super) struct WatchedMachine {
     /// The topology's services.
     pub(super) services: Vec<String>,
+    pub(super) has_journal: bool,
     /// A full disk explains all ends before this time.
     pub(super) excused_until: Duration,
     /// Injected pressure explains a lack of memory before this time.
@@ -60,6 +61,13 @@ pub(super) struct WatchedMachine {
 }
 
 impl WatchedMachine {
+    /// Notes that later processes owe nothing to the traces that have ended.
+    pub(super) fn forget_traces(&mut self, now_ms: u64) {
+        for (_, last) in &mut self.traces {
+            *last = last.map(|last| last.min(now_ms));
+        }
+    }
+
     pub(super) fn is_excused(&self, now: Duration) -> bool {
         self.is_damaged
             || now < self.excused_until

@@ -103,6 +103,14 @@ fn a_crash_under_a_tracer_fails_only_if_it_recurs_without_it() {
     check("", &[Tracing, Traced, kill, start, ABORT], "Crash!");
     check("", &[Tracing, Tracing, Traced, kill, start, ABORT], "Crash");
     check("", &[ABORT, Tracing], "Crash!");
+    let (keys, line) = ("forbidden_logs = ['EINTR']", ServiceLine("db", "EINTR"));
+    let killed = ServiceExited("db", Signal(9));
+    check(keys, &[Tracing, Traced, kill, line], "ForbiddenLog");
+    check(
+        keys,
+        &[Tracing, Traced, kill, killed, line],
+        "ForbiddenLog!",
+    );
     let end = ending(PYTHON, Code(1));
     for (between, fails) in [(&[start][..], false), (&[Traced, start], true)] {
         let mut detector = detector("");

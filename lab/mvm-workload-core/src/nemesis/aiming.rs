@@ -1,7 +1,7 @@
 //! Holds a server at a file call until its kill or power loss, while the schedule's clock stops.
 //!
 //! A fault of the schedule that misses its call happens all the same, as a timed one. Untried
-//! points get added bursts, which are dropped after a miss. Only the injection announces a kill, so
+//! points get added bursts, which a miss usually drops. Only the injection announces a kill, so
 //! a crash after a miss has no excuse.
 
 use std::{pin::pin, time::Duration};
@@ -63,6 +63,11 @@ pub(super) enum Approach {
     Stopped,
 }
 
+/// Returns whether the server ended by itself. Its report may lag, and a kill would excuse it.
+fn has_ended(traced: Option<&AimedTrace>) -> bool {
+    traced.is_some_and(|it| it.trace.has_lost_processes())
+}
+
 impl Nemesis<'_> {
     /// Has the following schedules aimed, which are drawn for `time`.
     pub(crate) fn begin_aiming(&mut self, episode: Option<&Episode>, time: Duration) {
@@ -112,7 +117,10 @@ impl Nemesis<'_> {
             aiming.budget.spent += cost.saturating_sub(before);
         }
         let is_covered = self.traffic.coverage().faults_to_inject().is_empty();
+        // A burst continues if its next fault begins just as the previous one ends.
+        let mut ended = self.record.faults[self.worked_after..].iter();
         if aiming.budget.has_room(cost)
+            && ended.all(|it| it.end_ms() != self.now_ms)
             && (is_covered || !aiming.must_cover_kinds)
             && self.operator.is_idle()
             && !first_burst(&self.queue).any(|it| it.between_commands)
@@ -197,7 +205,11 @@ impl Nemesis<'_> {
                 {
                     let mut learning = self.attach(fault, &machine).await;
                     self.await_call(&mut learning, sleep(WINDOW)).await;
+                    let has_ended = has_ended(learning.as_deref());
                     self.detach(fault, learning, None).await;
+                    if has_ended {
+                        return Approach::Skipped;
+                    }
                 }
                 self.attach(fault, &machine).await
             }
@@ -217,19 +229,34 @@ impl Nemesis<'_> {
             sleep(window / 4).await;
         };
         match self.await_call(&mut traced, activity).await {
-            None => return Approach::Stopped,
+            None => Approach::Stopped,
             Some(true) => {
                 fault.action = Action::taking_out(fault.action.kind());
                 fault.on_acknowledgement = false;
-                return Approach::Ready(traced);
+                Approach::Ready(traced)
             }
-            Some(false) => self.detach(fault, traced, None).await,
+            Some(false) => {
+                let has_ended = has_ended(traced.as_deref());
+                self.detach(fault, traced, None).await;
+                match has_ended || self.can_drop_burst().await {
+                    true => Approach::Skipped,
+                    false => Approach::Ready(None),
+                }
+            }
         }
+    }
+
+    /// Returns whether the fault that missed was added, and the system still serves. If the tracer
+    /// has broken the server, the fault must restart it.
+    async fn can_drop_burst(&self) -> bool {
         let added = self.aiming.as_ref().and_then(|it| it.added);
-        match added.is_some_and(|(_, rest)| self.queue.len() == rest) {
-            true => Approach::Skipped,
-            false => Approach::Ready(None),
-        }
+        let is_added = added.is_some_and(|(_, rest)| self.queue.len() == rest);
+        let Some(pool) = self.traffic.clients().filter(|_| is_added) else {
+            return false;
+        };
+        let (since, damaged) = (Instant::now(), self.machines.damaged());
+        pool.within(self.section.every, |it| it.serves_all(since, &damaged))
+            .await
     }
 
     /// Starts the servers of the active fault at `place`, and injects it again at its call.
@@ -389,9 +416,15 @@ impl Nemesis<'_> {
         injection: Option<&Injection>,
     ) {
         if let held @ Some(_) = traced.take_if(|it| it.aim.hit.is_some()) {
+            let target = |it: &PlannedFault| it.aim.as_ref().and_then(|aim| aim.target.clone());
+            let recorded = target(fault);
             self.detach(fault, held, injection).await;
-            // A replay may have no operation besides those that its faults interrupt.
-            if let (None, Some(Activity::Operation(name))) = (&self.aiming, fault.aims_during()) {
+            // A replay may have no operation besides those that its faults interrupt. A substitute
+            // may be a write of the clients, which does not show that the operation works.
+            if let (None, Some(Activity::Operation(name))) = (&self.aiming, fault.aims_during())
+                && fault.aimed_hit().is_some()
+                && target(fault) == recorded
+            {
                 let (kind, mut coverage) =
                     (Action::Operation { name }.kind(), self.traffic.coverage());
                 if coverage.missing_faults().contains(&kind) {

@@ -12,6 +12,7 @@ use super::{inputs, watch::has_harm};
 use crate::{
     checker::HistoryVerdict,
     coverage::Coverage,
+    faults::Activity,
     nemesis::Nemesis,
     record::{Record, ViolationKind},
     spec::{Source, Spec},
@@ -78,10 +79,14 @@ fn name_aimed_hits(run: &Run, record: &Record) {
     let Some(harm) = conclusion.decisive().filter(|_| has_harm(run)) else {
         return;
     };
-    let faults = record.faults.iter().zip(&record.spans_ms);
-    let earlier = faults.filter(|(_, span)| harm.evidence.at_ms.is_none_or(|ms| span[0] <= ms));
-    let hits = earlier.filter_map(|(fault, span)| {
-        let (machine, hit) = (fault.traced_machine(), fault.aimed_hit()?);
+    let spans = record.spans_ms.iter().enumerate();
+    let earlier = spans.filter(|(_, span)| harm.evidence.at_ms.is_none_or(|ms| span[0] <= ms));
+    let hits = earlier.filter_map(|(place, span)| {
+        let fault = record.faults.get(place)?;
+        // The machine of an operation is traced, whichever others the fault hits.
+        let follows = matches!(fault.aims_during()?, Activity::Operation(_));
+        let traced = &record.faults[place.checked_sub(follows.into())?];
+        let (machine, hit) = (traced.traced_machine(), fault.aimed_hit()?);
         let text = format!("{machine} at {:.1} s: {hit}", span[0] as f64 / 1000.0);
         Some(Evidence::new(Code::Note, text).about(hit).at(span[0]))
     });

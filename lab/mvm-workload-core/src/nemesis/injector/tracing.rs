@@ -16,6 +16,7 @@ impl FaultInjector<'_> {
         let server = services.get(fault.service.as_deref())?;
         let config = &self.run.machine(machine).member().config;
         let is_allowed = section.aim != Some(false)
+            && !section.kinds.subtracted.contains(&Stop)
             && section.allows(Stop, config)
             && section.allows_service(Stop, server.service.as_ref()?)
             && !section.exemptions(config).iter().any(|it| it.covers(Stop));
