@@ -42,7 +42,10 @@ class Nats:
             state = self.ask("$JS.API.STREAM.INFO.S")["state"]
             for handled in range(state["first_seq"], state["last_seq"] + 1):
                 self.ask("$JS.API.STREAM.MSG.DELETE.S", seq=handled, no_erase=True)
-        return self.ask("S", work=1)["seq"]
+        answer = self.ask("S", work=1)
+        if "error" in answer:  # It has the `seq` 0.
+            raise ValueError(answer["error"])
+        return answer["seq"]
 
     def step(self) -> str:
         return str(self.ask("$JS.API.STREAM.PURGE.S")["purged"])
