@@ -178,6 +178,7 @@ fn drop_rare_notes(episodes: &mut [Conclusion]) -> Option<Evidence> {
 }
 
 fn unreached(properties: &Properties, policy: &Policy) -> Vec<Evidence> {
+    const REMEDY: &str = "try a longer --for or other --faults";
     let names = properties
         .with_status(Status::Unreached)
         .map(|property| &property.name);
@@ -189,7 +190,7 @@ fn unreached(properties: &Properties, policy: &Policy) -> Vec<Evidence> {
     }
     let apart = apart.into_iter().map(|name| {
         let text = format!(
-            "the property {} was never reached or never true",
+            "the property {} was never reached or never true; {REMEDY}",
             quoted(name)
         );
         Evidence::new(Code::UnreachedProperty, text).about(name)
@@ -204,8 +205,8 @@ fn unreached(properties: &Properties, policy: &Policy) -> Vec<Evidence> {
         }
         let flag = shell_line(&["--excuse".to_owned(), names[0].to_owned()]);
         format!(
-            "{text}; try a longer --for or other --faults, or excuse what this test cannot reach, \
-             with {flag} or `excused` in [properties]"
+            "{text}; {REMEDY}, or excuse what this test cannot reach, with {flag} or `excused` in \
+             [properties]"
         )
     });
     apart.chain(together).collect()

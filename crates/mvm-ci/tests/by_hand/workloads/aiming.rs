@@ -74,7 +74,7 @@ fn a_kill_within_a_recovery_is_replayed_exactly_and_shrunk() {
     let hit = "killed before write /data/meta, during recovery";
     test.expect("test . --deterministic --time 20s --seed 1", 1, hit);
     test.expect("replay", 1, "the replay is exact");
-    test.expect("shrink --for 1m", 0, "1 fault");
+    test.expect("shrink", 0, "1 fault");
 }
 
 #[test]

@@ -167,6 +167,9 @@ impl Driver for CommandDriver<'_> {
     }
 
     fn progress(&self) -> String {
+        if !self.runner().has_commands() {
+            return "the entrypoints run".to_owned();
+        }
         let commands = counted(self.runner().completed(), "command", "commands");
         format!("{commands} completed")
     }
@@ -300,7 +303,11 @@ impl<'a> CommandDriver<'a> {
         let first_end = ends.min();
         let (log, machines) = (self.run.properties(), self.run.machines());
         let last_check = machines.filter_map(|it| log.last_check(it.name())).max();
-        let has_late_result = last_check >= first_end;
+        // A checker that exits at once can leave the faults without a target.
+        let has_late_result = match first_end {
+            Some(_) => last_check >= first_end,
+            None => self.requested.faults.kinds.kinds.is_empty(),
+        };
         if let Some(text) = self.lack_of_checks(has_late_result) {
             Some(match nemesis.origin {
                 // One subject, so that only an episode with both a result and work closes the gap.
@@ -309,9 +316,9 @@ impl<'a> CommandDriver<'a> {
                     Evidence::new(Code::NothingTested, text)
                 }
             })
-        } else if !runner.has_commands() && !has_late_result {
-            let text = "no assertion reported a result after the first fault, so the entrypoints \
-                        may not have reached their checks again (SDKs report only a first pass)";
+        } else if !runner.has_commands() && last_check < first_end {
+            let text = "no condition was reported after the first fault, so the entrypoints may \
+                        not have reached their checks again (SDKs report only a first pass)";
             Some(Evidence::new(Code::PartialCoverage, text).about(text))
         } else if !runner.lacks_completion() {
             None
