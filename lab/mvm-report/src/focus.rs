@@ -9,7 +9,7 @@ use crate::{
     bands::Band,
     exits::Exit,
     findings::{Finding, Role},
-    history::{History, Operation},
+    history::{End, History, Operation},
 };
 
 /// Faults that began up to this long before the violation are in view: enough for an election or a restart.
@@ -46,6 +46,8 @@ impl Focus {
         let is_earlier =
             |other: &Operation| other.to_ms.unwrap_or(other.from_ms) < operation.from_ms;
         let witness = operations.iter().rfind(|(_, other)| is_earlier(other));
+        // A write that outlasted an outage says nothing about the time of its loss.
+        let witness = witness.filter(|(_, it)| !outlasted_outage(it, operation, history, bands));
         let from = witness.map_or(operation.from_ms, |(_, witness)| witness.from_ms);
         let to = operation.to_ms.unwrap_or(operation.from_ms);
         Some(Focus::new(Some(row), operation.from_ms, (from, to), bands))
@@ -97,6 +99,26 @@ fn likely_cause(bands: &[Band], from_ms: f64, to_ms: f64) -> Option<&Band> {
     overlapping.or_else(|| outages().max_by(|one, other| end(one).total_cmp(&end(other))))
 }
 
+/// Returns whether a read between a later outage and the culprit still showed the value of `write`.
+fn outlasted_outage(
+    write: &Operation,
+    culprit: &Operation,
+    history: &History,
+    bands: &[Band],
+) -> bool {
+    let shows = |read: &&Operation| {
+        (read.end, read.f.as_str(), &read.key) == (End::Ok, "read", &write.key)
+            && read.to_ms < Some(culprit.from_ms)
+            && (read.value.split(|it: char| !it.is_alphanumeric())).any(|it| it == write.value)
+    };
+    let last = history.operations.iter().rfind(shows);
+    let mut later = bands
+        .iter()
+        .filter(|it| it.is_outage() && it.from_ms >= write.from_ms);
+    !write.value.is_empty()
+        && last.is_some_and(|read| later.any(|it| it.to_ms.is_some_and(|ms| ms <= read.from_ms)))
+}
+
 /// The rows and operations of the finding, in the order of their invocations.
 fn operations<'a>(history: &'a History, finding: Option<&Finding>) -> Vec<(usize, &'a Operation)> {
     let roles = finding.into_iter().flat_map(Finding::roles);
@@ -125,6 +147,34 @@ fn faults_from(bands: &[Band], at_ms: f64) -> f64 {
 mod tests {
     use super::*;
     use crate::bands::Kind;
+
+    #[test]
+    fn a_kill_that_a_lost_write_survived_is_not_its_cause() {
+        let kills = [2.0, 5.0, 8.0].map(|seconds| Band {
+            name: String::new(),
+            kind: Kind::Machine,
+            row: String::new(),
+            from_ms: seconds * 1000.0,
+            to_ms: Some(seconds * 1000.0 + 500.0),
+        });
+        for (seen, cause_ms) in [("[7,8]", 8000.0), ("[78]", 2000.0)] {
+            let mut text = String::new();
+            for (second, f, value) in [(1, "add", "7"), (3, "read", seen), (9, "read", "[]")] {
+                for kind in ["invoke", "ok"] {
+                    let time = format!(r#""time":{second}e9,"process":0,"key":"k""#);
+                    text += &format!(
+                        "{{{time},\"type\":\"{kind}\",\"f\":\"{f}\",\"value\":{value}}}\n"
+                    );
+                }
+            }
+            let history = History::read(&text, 0.0, &[(0, Role::Witness), (4, Role::Culprit)]);
+            let focus = Focus::of(&history, None, &kills).unwrap();
+            assert_eq!(
+                focus.cause.unwrap().1.total_cmp(&cause_ms),
+                std::cmp::Ordering::Equal
+            );
+        }
+    }
 
     #[test]
     fn the_faults_just_before_a_violation_are_in_view() {
