@@ -20,7 +20,7 @@ use self::{
     shared_data::{StorageHit, tests_storage},
     system::{SystemCoverage, add_counts},
 };
-use crate::faults::{PlannedFault, Sites, Target};
+use crate::faults::{Activity, PlannedFault, Sites, Target};
 
 pub(crate) const NO_THREAD_PAUSED: &str = "no thread was paused, which needs instrumented code";
 
@@ -214,9 +214,14 @@ impl Coverage {
         gaps
     }
 
-    /// Returns a remark about the roles whose traces showed no file call.
+    /// Returns a remark about what the aimed faults have left out.
     pub fn aiming_remark(&self) -> Option<Evidence> {
-        self.points.remark()
+        let operations = self.faults.iter().filter_map(|count| match count.kind {
+            NemesisKind::Operation(name) => Some(Activity::Operation(name)),
+            _ => None,
+        });
+        self.points
+            .remark([Activity::Work].into_iter().chain(operations))
     }
 
     pub(crate) fn fault_gaps(&self) -> Vec<Evidence> {

@@ -107,13 +107,19 @@ impl PointSet {
 
     /// Returns the next rank, while a point lacks a try at its first, last or a random call. The
     /// first calls often come from clients, before an operation has changed anything.
+    ///
+    /// Earlier tries raise the rank, or an activity with many points would get nearly all faults.
     pub(crate) fn best_untried(&self, kind: NemesisKind) -> Option<u64> {
         let is_open = self
             .points
             .iter()
             .any(|it| it.tries(kind) < it.calls.min(3));
         let best = self.seen().map(|it| it.rank(kind)).min();
-        best.filter(|_| is_open)
+        let tries = self.points.iter().map(|it| it.tries(kind));
+        // A fault in recovery needs a second restart.
+        let spent =
+            tries.fold(0, u64::saturating_add) >> u8::from(self.during != Activity::Recovery);
+        Some(best.filter(|_| is_open)?.saturating_add(spent))
     }
 
     /// Takes the rarest point of the lowest rank. Its tries go through the first call, the last one
@@ -202,21 +208,35 @@ impl PointTable {
         }
     }
 
-    pub(super) fn remark(&self) -> Option<Evidence> {
+    pub(super) fn remark(&self, activities: impl Iterator<Item = Activity>) -> Option<Evidence> {
         let mut roles = BTreeMap::<_, usize>::new();
         for set in &self.0 {
             *roles.entry(&set.role).or_default() += set.seen().count();
         }
         roles.retain(|_, points| *points == 0);
-        let names = listed(roles.keys());
-        let mut points = self.0.iter().flat_map(PointSet::seen).peekable();
-        let text = if points.peek().is_some() && points.all(|it| it.hits.is_empty()) {
-            "no fault hit any of the file points seen".to_owned()
-        } else if roles.is_empty() {
-            return None;
-        } else {
-            format!("no fault was aimed at {names}, because no file call was seen there")
-        };
+        let points = self.0.iter().flat_map(PointSet::seen);
+        let (seen, hit) = (
+            points.clone().count(),
+            points.filter(|it| !it.hits.is_empty()).count(),
+        );
+        let is_untraced = |it: &Activity| self.0.iter().all(|set| set.during != *it);
+        let untraced = Vec::from_iter(activities.filter(is_untraced));
+        let mut gaps = Vec::new();
+        if 2 * hit < seen {
+            gaps.push(format!(
+                "faults hit only {hit} of the {seen} file points seen"
+            ));
+        }
+        if !roles.is_empty() {
+            let names = listed(roles.keys());
+            gaps.push(format!(
+                "no fault was aimed at {names}, because no file call was seen there"
+            ));
+        }
+        if !self.is_empty() && !untraced.is_empty() {
+            gaps.push(format!("no fault was aimed during {}", listed(&untraced)));
+        }
+        let text = Some(gaps.join(", and ")).filter(|it| !it.is_empty())?;
         Some(Evidence::new(Code::Note, text).about("file points"))
     }
 }
@@ -280,15 +300,35 @@ mod tests {
             set.count_try(target.point, Kill, expected.0 == "/log");
             hunt.add(&serde_json::from_value(serde_json::json!(episode)).unwrap());
         }
-        assert_eq!(hunt.points.0[0].best_untried(Kill), Some(8));
+        assert_eq!(hunt.points.0[0].best_untried(Kill), Some(12));
         hunt.points.0[0].count_try(write("/log", 1).0, Kill, false);
         assert_eq!(hunt.points.0[0].best_untried(Kill), None);
-        assert_eq!(hunt.aiming_remark(), None);
+        let remark = hunt.aiming_remark().unwrap().message;
+        assert_eq!(remark, "no fault was aimed during normal work");
+        assert_eq!(hunt.points.remark([Recovery].into_iter()), None);
         assert_eq!(
             hunt.points.to_string(),
             "kill hit 1 of 2 file points seen, in 2 aimed faults\n\
              not hit: 1 of 2 file points seen, such as:\n  db: write /meta, during recovery\n"
         );
+    }
+
+    #[test]
+    fn an_activity_with_many_points_does_not_displace_the_others() {
+        let (mut table, mut random) = (PointTable::default(), Rng::with_seed(1));
+        let many = (0..20).map(|file| write(&format!("/{file} (new)"), 1));
+        table.entry("db", Recovery).learn(many.collect());
+        let few = (0..4).map(|file| write(&format!("/{file}"), 9));
+        table.entry("db", Activity::Work).learn(few.collect());
+        let aimed = [(); 20].map(|()| {
+            let sets = table.0.iter_mut();
+            let set = sets
+                .min_by_key(|it| it.best_untried(Kill).unwrap_or(u64::MAX))
+                .unwrap();
+            set.count_try(set.choose(Kill, &mut random).unwrap().point, Kill, true);
+            set.during
+        });
+        assert_eq!(aimed.iter().filter(|it| **it == Recovery).count(), 12);
     }
 
     #[test]
@@ -298,7 +338,8 @@ mod tests {
         set.learn(vec![write("/log", 1), write("/log (new)", 5)]);
         let target = set.choose(Kill, &mut Rng::with_seed(1)).unwrap();
         assert_eq!(target.point.file, "/log (new)");
-        assert!(table.remark().is_some());
+        let remark = table.remark([].into_iter()).unwrap().message;
+        assert_eq!(remark, "faults hit only 0 of the 2 file points seen");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::process::{self, Process};
 use crate::daemon::container::is_container_machine;
 
 /// Folders for logs and for files that need not outlast a restart.
-const NOT_DATA: [&str; 4] = ["/var/log", "/run", "/var/tmp", "/tmp"];
+const NOT_DATA: [&str; 5] = ["/var/log", "/run", "/var/run", "/var/tmp", "/tmp"];
 /// The types of tmpfs and ramfs (statfs(2)).
 const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 /// The link of a descriptor has this permission if the descriptor is open for writing.
@@ -68,9 +68,9 @@ pub(super) fn may_hold_data(path: &Path) -> bool {
     let is_in = |folders: &[&str]| folders.iter().any(|folder| path.starts_with(folder));
     path.is_absolute()
         && !is_skipped(path)
-        && !is_in(&NOT_DATA[..2])
+        && !is_in(&NOT_DATA[..3])
         // All of a container's root is on its disk, and some images keep their data in `/tmp`.
-        && (!is_in(&NOT_DATA[2..]) || is_container_machine())
+        && (!is_in(&NOT_DATA[3..]) || is_container_machine())
 }
 
 fn has_content(path: &Path) -> bool {
