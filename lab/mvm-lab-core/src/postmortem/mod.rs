@@ -1,6 +1,6 @@
 //! Gathers cores, stacks, logs and files after the verdict of a run that did not pass.
 //!
-//! Guests save cores through the shared directory. `cores` takes them from there, and `gdb` reads them.
+//! Guests save cores through the shared directory. `cores` takes them, and `gdb` reads them.
 
 mod collect;
 mod cores;

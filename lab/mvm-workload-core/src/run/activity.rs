@@ -113,7 +113,8 @@ impl Activity {
     }
 
     /// The checkers are the machines with assertions that are no servers, or else the servers. Each
-    /// that has checked something after the set-up must work or have finished, and if none works, all.
+    /// that has checked something after the set-up must work or have finished. If none works, the
+    /// others must have finished too.
     pub(super) fn idle_checkers<'a>(&self, asserting: &'a BTreeMap<String, bool>) -> Vec<&'a str> {
         let [mut clients, mut servers] = [Vec::new(), Vec::new()];
         for (name, &has_checked) in asserting {
