@@ -33,18 +33,10 @@ use rustix::io::Errno;
 use self::{fuse::MalformedRequest, server::FuseServer};
 pub use self::{
     host::{HostFiles, HostView, OWN_PROGRAM, ViewSources},
+    server::ServedFolder,
     view::View,
     volumes::{MachineId, Observation, SharedVolumes, VolumeSession},
 };
-
-/// A folder of the host for [`serve`].
-#[derive(Debug)]
-pub struct ServedFolder {
-    /// The folder.
-    pub path: PathBuf,
-    /// The place of its directories of cores, which may have secrets. Listings omit them.
-    pub cores: Option<PathBuf>,
-}
 
 /// An error that stops a server.
 #[derive(Debug, thiserror::Error)]

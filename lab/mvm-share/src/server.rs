@@ -14,7 +14,7 @@ use std::{
         fd::{AsRawFd, OwnedFd},
         unix::ffi::OsStrExt,
     },
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use mvm_agent::fault::CORES_PREFIX;
@@ -28,7 +28,6 @@ use rustix::{
 };
 
 use crate::{
-    ServedFolder,
     fuse::{
         self, AttributeChange, EntryName, FuseOperation, FuseReply, FuseRequest, MalformedRequest,
     },
@@ -42,6 +41,15 @@ const HANDLES_MAX: usize = 128;
 const LISTING_BYTES: usize = 16 * 1024;
 /// Excludes set-user-ID and set-group-ID, because the files belong to the host's user.
 const MODE_BITS: u32 = 0o1777;
+
+/// A folder of the host that a machine may use.
+#[derive(Debug)]
+pub struct ServedFolder {
+    /// The folder.
+    pub path: PathBuf,
+    /// The place of its directories of cores, which may have secrets. Listings omit them.
+    pub cores: Option<PathBuf>,
+}
 
 /// The FUSE server for one machine.
 pub(crate) struct FuseServer {
