@@ -41,13 +41,15 @@ impl fmt::Display for FileCall {
 pub struct FilePoint {
     /// The call.
     pub call: FileCall,
-    /// The absolute path, with `*` for each word that has a digit or looks random.
+    /// The absolute path, with `*` for each word that looks like a number or random.
     pub file: String,
 }
 
 impl FilePoint {
     /// Ends the `file` of the first write after a creation, which is a point of its own.
     pub const NEW: &str = " (new)";
+    /// Precedes the call that a write directly follows, if that is a removal, rename or resize.
+    pub const AFTER: &str = " (after ";
 }
 
 impl fmt::Display for FilePoint {

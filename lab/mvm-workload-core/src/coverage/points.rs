@@ -60,6 +60,7 @@ impl PointCount {
     fn rank(&self, kind: NemesisKind) -> u64 {
         let class = match self.point.call {
             _ if self.point.file.ends_with(FilePoint::NEW) => 0,
+            _ if self.point.file.contains(FilePoint::AFTER) => 1,
             FileCall::Rename | FileCall::Remove | FileCall::Mkdir => 0,
             FileCall::Create | FileCall::Resize => 1,
             FileCall::Write | FileCall::Sync => 2,

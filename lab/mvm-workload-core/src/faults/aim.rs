@@ -4,7 +4,10 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use fastrand::Rng;
-use mvm_lab_core::{fault::NemesisKind, machine::TraceTarget};
+use mvm_lab_core::{
+    fault::NemesisKind,
+    machine::{FilePoint, TraceTarget},
+};
 use mvm_topology::OperationName;
 use serde::{Deserialize, Serialize};
 
@@ -56,12 +59,13 @@ impl PlannedFault {
     /// Returns a clause such as `killed before rename /data/meta.sum, during update`.
     pub(crate) fn aimed_hit(&self) -> Option<String> {
         let aim = self.aim.as_ref()?;
-        let (call, file) = (aim.target.as_ref()?.point.call, aim.hit.as_ref()?);
+        let (FilePoint { call, file }, path) = (&aim.target.as_ref()?.point, aim.hit.as_ref()?);
+        let after = file.rfind(FilePoint::AFTER).map_or("", |at| &file[at..]);
         let verb = match self.action {
             Action::Kill => "killed",
             _ => "lost power",
         };
-        let text = format!("{verb} before {call} {file}, during {}", aim.during);
+        let text = format!("{verb} before {call} {path}{after}, during {}", aim.during);
         Some(text.replace(char::is_control, " "))
     }
 
@@ -262,6 +266,17 @@ mod tests {
         assert_eq!(sizes, [None, Some(2)]);
         let added = burst(&drawn[0], Activity::Recovery, Power).unwrap();
         assert_eq!(added[0].aims_during(), Some(Activity::Recovery));
+    }
+
+    #[test]
+    fn a_hit_names_the_removal_that_its_write_follows() {
+        let fault = r#"{"at_ms": 0, "lasts_ms": 1, "fault": "kill", "machines": ["a"],
+            "target": "one", "aim": {"during": "work", "hit": "/log.7", "target": {
+                "point": {"call": "write", "file": "/log.* (after remove)"},
+                "is_glob": false, "occurrence": 1, "hold_ms": 0}}}"#;
+        let fault: PlannedFault = serde_json::from_str(fault).unwrap();
+        let hit = "killed before write /log.7 (after remove), during normal work";
+        assert_eq!(fault.aimed_hit().unwrap(), hit);
     }
 
     #[test]

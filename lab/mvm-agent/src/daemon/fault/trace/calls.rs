@@ -1,6 +1,6 @@
 //! Decodes the file calls of stopped threads. It reads only `/proc`, because a disk may stall.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -32,22 +32,45 @@ pub(super) struct Call {
     paths: Vec<String>,
     /// Whether it writes to standard output or error, which are logs.
     is_output: bool,
-    is_first_write: bool,
+    /// The ending of its point, if it is a write that continues an update.
+    mark: String,
+}
+
+/// Finds the writes that continue an update. They are rare among the appends to the same file, so
+/// they are points of their own.
+#[derive(Default)]
+pub(super) struct EarlierCalls {
+    unwritten: BTreeSet<String>,
+    /// The last call of each thread that changed a data file.
+    last: BTreeMap<i32, FileCall>,
+}
+
+impl EarlierCalls {
+    pub(super) fn mark(&mut self, thread: i32, call: &mut Call) {
+        use FileCall::{Create, Remove, Rename, Resize, Sync, Write};
+        if call.kind == Create && self.unwritten.len() < UNWRITTEN_MAX {
+            self.unwritten.insert(call.paths[0].clone());
+        }
+        let is_first_write = call.kind == Write && self.unwritten.remove(&call.paths[0]);
+        // A shell writes its files through standard output.
+        call.is_output &= !is_first_write;
+        let last = call
+            .data_path()
+            .filter(|_| call.kind != Sync)
+            .and_then(|_| self.last.insert(thread, call.kind));
+        call.mark = match (call.kind, last) {
+            _ if is_first_write => FilePoint::NEW.to_owned(),
+            (Write, Some(last @ (Remove | Rename | Resize))) => {
+                format!("{}{last})", FilePoint::AFTER)
+            }
+            _ => String::new(),
+        };
+    }
 }
 
 impl Call {
-    pub(super) fn track_new_files(&mut self, unwritten: &mut BTreeSet<String>) {
-        if self.kind == FileCall::Create && unwritten.len() < UNWRITTEN_MAX {
-            unwritten.insert(self.paths[0].clone());
-        }
-        self.is_first_write = self.kind == FileCall::Write && unwritten.remove(&self.paths[0]);
-        // A shell writes its files through standard output.
-        self.is_output &= !self.is_first_write;
-    }
-
     pub(super) fn point(&self) -> Option<FilePoint> {
-        let (call, mut file) = (self.kind, pattern(self.data_path()?));
-        file.extend(self.is_first_write.then_some(FilePoint::NEW));
+        let (call, file) = (self.kind, pattern(self.data_path()?) + &self.mark);
         Some(FilePoint { call, file })
     }
 
@@ -110,7 +133,7 @@ pub(super) fn entered_by(thread: i32) -> Option<Call> {
         kind,
         paths: paths.map(|it| it.to_string_lossy().into_owned()).collect(),
         is_output: kind == Write && matches!(a, 1 | 2),
-        is_first_write: false,
+        mark: String::new(),
     })
 }
 
@@ -143,7 +166,11 @@ fn pattern(path: &str) -> String {
         // Unlike camel case, the names of mkstemp(3) have short runs of small letters.
         let runs = word.strip_prefix(char::is_uppercase).unwrap_or(word);
         let is_jumbled = runs.split(char::is_uppercase).any(|run| run.len() < 3);
+        // A hexadecimal counter may have no digit.
+        let is_hexadecimal =
+            !word.eq_ignore_ascii_case("db") && word.chars().all(|it| it.is_ascii_hexdigit());
         word.contains(|it: char| it.is_ascii_digit())
+            || is_hexadecimal
             || word.len() >= 6 && word.contains(char::is_lowercase) && is_jumbled
     })
 }
@@ -161,18 +188,52 @@ mod tests {
 
     #[test]
     fn random_names_merge_and_a_first_write_is_a_point_even_on_standard_output() {
-        let mut unwritten = BTreeSet::new();
+        let mut earlier = EarlierCalls::default();
         let files = [FileCall::Create, FileCall::Write, FileCall::Write].map(|kind| {
             let mut call = Call {
                 kind,
                 paths: vec!["/data/CURRENT/lastEpoch-2/tmpab_cdefg/gen.kVuhps".into()],
                 is_output: kind == FileCall::Write,
-                is_first_write: false,
+                mark: String::new(),
             };
-            call.track_new_files(&mut unwritten);
+            earlier.mark(1, &mut call);
             call.point().map(|it| it.file).unwrap_or_default()
         });
         let file = "/data/CURRENT/lastEpoch-*/*/gen.*";
         assert_eq!(files, [file, &format!("{file} (new)"), ""]);
+    }
+
+    #[test]
+    fn hexadecimal_counters_merge() {
+        let paths = ["/data/log.1f", "/data/log.bd", "/data/FE/state.db"];
+        let merged = ["/data/log.*", "/data/log.*", "/data/*/state.db"];
+        assert_eq!(paths.map(pattern), merged);
+    }
+
+    #[test]
+    fn the_next_write_of_a_thread_after_a_removal_is_a_point() {
+        use FileCall::{Remove, Sync, Write};
+        let mut earlier = EarlierCalls::default();
+        let calls = [
+            (1, Remove, 3),
+            (1, Sync, 3),
+            (2, Write, 3),
+            (1, Write, 2),
+            (1, Write, 3),
+            (1, Write, 3),
+        ];
+        let files = calls.map(|(thread, kind, descriptor)| {
+            let mut call = Call {
+                kind,
+                paths: vec!["/data/wal.1".into()],
+                is_output: descriptor == 2,
+                mark: String::new(),
+            };
+            earlier.mark(thread, &mut call);
+            call.point().map(|it| it.file).unwrap_or_default()
+        });
+        let file = "/data/wal.*";
+        let marked = "/data/wal.* (after remove)";
+        assert_eq!(files, [file, file, file, "", marked, file]);
     }
 }

@@ -6,7 +6,7 @@
 mod calls;
 mod scope;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{thread, time::Duration};
@@ -82,7 +82,7 @@ fn run(order: &str) -> io::Result<()> {
     let scope = Scope::attach(&order)?;
     Progress::lock().print(None);
     let (mut roles, mut matches, mut held) = (BTreeMap::new(), 0, None);
-    let mut unwritten = BTreeSet::new();
+    let mut earlier = calls::EarlierCalls::default();
     while let Some((thread, stop)) = sys::peek_tracee() {
         let Some(stop) = stop else {
             // This passes the exit status on to the parent.
@@ -99,7 +99,7 @@ fn run(order: &str) -> io::Result<()> {
         }
         let is_frozen = Progress::lock().hit.is_some();
         if !is_frozen && let Some(mut call) = calls::entered_by(thread) {
-            call.track_new_files(&mut unwritten);
+            earlier.mark(thread, &mut call);
             if let Some(point) = call.point() {
                 Progress::lock().count(point);
             }
