@@ -65,6 +65,23 @@ impl Planner {
         schedule
     }
 
+    /// Puts one more power loss before an opening, if machines boot quickly. It then takes no
+    /// longer than a failover, and many bugs need nothing else.
+    pub(crate) fn lead_with_blackout(&mut self, opening: Vec<PlannedFault>) -> Vec<PlannedFault> {
+        let is_possible = |scope| Window::Blackout.is_possible(scope);
+        if self.shape.weights.is_slow(Power)
+            || !self.scopes.first().is_some_and(is_possible)
+            || opening.first().is_none_or(|it| it.action.reboots())
+        {
+            return opening;
+        }
+        let (mut schedule, mut burst) = (Vec::new(), Window::Blackout.draw(Burst::new(self)));
+        self.vary_load(&mut burst);
+        self.append(&mut schedule, burst);
+        self.append(&mut schedule, opening);
+        schedule
+    }
+
     /// Appends bursts until `schedule` has each of `kinds` that the planner has.
     pub(crate) fn cover(&mut self, schedule: &mut Vec<PlannedFault>, kinds: &[NemesisKind]) {
         for place in 0..self.scopes.len() {

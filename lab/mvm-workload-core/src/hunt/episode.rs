@@ -94,6 +94,16 @@ impl Episode {
         schedule
     }
 
+    /// Like [`Episode::schedule`], with an early power loss in the first episode. Test commands get
+    /// none, because it could excuse all their later violations.
+    pub(crate) fn schedule_for_clients(&self, shape: &Shape, time: Duration) -> Vec<PlannedFault> {
+        let schedule = self.schedule(shape, time);
+        match self.part == 0 && self.missing.is_none() {
+            true => self.planner(shape).lead_with_blackout(schedule),
+            false => schedule,
+        }
+    }
+
     /// Like [`Episode::schedule`]. The long episode has long cuts, and all kinds, because it may be
     /// the only one that reaches the checks.
     pub(crate) fn schedule_for_commands(
@@ -189,7 +199,7 @@ impl Episode {
 
 #[cfg(test)]
 mod tests {
-    use NemesisKind::{Corrupt, Hang, Kill, Partition};
+    use NemesisKind::{Corrupt, Hang, Kill, Partition, Power};
 
     use super::*;
     use crate::{
@@ -222,6 +232,26 @@ mod tests {
             );
             faults.retain(|fault| fault.action.kind() == Kill);
             hunt.add_costs(&faults, &[(0, Duration::ZERO), (faults.len(), 9 * EPISODE)]);
+        }
+    }
+
+    #[test]
+    fn the_first_episode_begins_with_a_further_power_loss_if_that_is_quick() {
+        for (kinds, boots_slowly, added) in [
+            (&[Partition, Power][..], false, [1, 0]),
+            (&[Partition, Power], true, [0, 0]),
+            (&[Partition, Kill], false, [0, 0]),
+            (&[Power], false, [0, 0]),
+        ] {
+            let (hunt, mut shape) = (Hunt::new(1), shape(kinds));
+            shape.weights = Weights::estimate(boots_slowly);
+            for added in added {
+                let episode = hunt.next_episode();
+                let faults = episode.schedule_for_clients(&shape, EPISODE);
+                let usual = episode.schedule(&shape, EPISODE);
+                assert_eq!(faults.len(), usual.len() + added, "{kinds:?}");
+                assert!(faults[..added].iter().all(|it| it.action.kind() == Power));
+            }
         }
     }
 

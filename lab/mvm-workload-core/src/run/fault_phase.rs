@@ -208,7 +208,7 @@ impl<'a> FaultPhase<'a> {
                     Traffic::Commands(_) => {
                         episode.schedule_for_commands(shape, time, &spec.faults)
                     }
-                    _ => episode.schedule(shape, time),
+                    _ => episode.schedule_for_clients(shape, time),
                 };
                 let rounds = episode.rounds(time, &spec.faults);
                 self.nemesis.shape = episode.weigh(&self.nemesis.shape);
