@@ -5,6 +5,7 @@ mod endurance;
 mod hints;
 mod incidents;
 mod operations;
+mod pacing;
 mod properties;
 mod records;
 mod shards;
