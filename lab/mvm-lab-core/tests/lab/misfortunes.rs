@@ -119,6 +119,47 @@ fn a_kill_of_several_machines_waits_for_the_slowest() {
     });
 }
 
+/// Returns the state of a process, which is `T` while it is stopped.
+fn process_state(pid: u32) -> Option<char> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    stat.rsplit_once(") ")?.1.chars().next()
+}
+
+async fn crash_together(run: &Run) -> Outcome {
+    run.lab.start_all().await?;
+    let crashes = ["node1", "node2"].map(|machine| Fault::Crash {
+        machine: machine.into(),
+    });
+    let (node1, node2) = (run.machine("node1"), run.machine("node2"));
+    let (quick, slow) = (node1.pid().await?, node2.pid().await?);
+    // Until the monitor of node2 answers, its crash must wait.
+    signal("STOP", slow);
+    let (_, results, state) = tokio::join!(
+        biased;
+        node2.monitor_command("info status"),
+        run.lab.inject_together(&crashes),
+        async {
+            while matches!(process_state(quick), Some('R' | 'S' | 'D')) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            let state = process_state(quick);
+            signal("CONT", slow);
+            state
+        }
+    );
+    ensure!(state == Some('T'), "node1 did not wait: {state:?}");
+    ensure!(matches!(results[..], [Ok(_), Ok(_)]), "{results:?}");
+    ensure!(!node1.is_on().await && !node2.is_on().await, "one is on");
+    Ok(())
+}
+
+#[test]
+fn a_crash_of_several_machines_halts_all_before_it_ends_one() {
+    check("crash-together", two_machines(MemoryPlan::Own), |run| {
+        Box::pin(crash_together(run))
+    });
+}
+
 /// Large enough that checkpoints are tried in the middle of it.
 const TRANSFER_BYTES: usize = 48 << 20;
 
