@@ -96,7 +96,7 @@ pub struct TraceOrder {
 /// The results of a trace so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceReport {
-    /// The points in data files, each with the number of its calls.
+    /// The points in data files, each with the number of its calls, if one has succeeded.
     pub points: Vec<(FilePoint, u64)>,
     /// The path in the held call. From then on, each other thread stops at its next system call.
     pub hit: Option<String>,

@@ -124,15 +124,28 @@ fn wait_id(kind: libc::idtype_t, id: i32, options: i32) -> Option<(i32, Option<i
     }
 }
 
-/// Returns the number and the first arguments of the 64-bit call that a stopped thread enters.
-pub(super) fn entered_call(thread: i32) -> Option<(i64, [u64; 4])> {
+/// The stop of a thread at a 64-bit system call.
+pub(super) enum CallStop {
+    /// It enters the call with this number and these first arguments.
+    Entry(i64, [u64; 4]),
+    /// It leaves the call without an error.
+    Success,
+}
+
+/// Returns `None` after a call that has failed, and for any other stop.
+pub(super) fn call_stop(thread: i32) -> Option<CallStop> {
     let (request, mut info) = (libc::PTRACE_GET_SYSCALL_INFO, [0_u64; 8]);
     // SAFETY: the kernel writes no more than the given size.
     unsafe { libc::ptrace(request, thread, size_of_val(&info), &raw mut info) };
     // `ptrace_syscall_info` begins with the kind of the stop and the architecture.
     let [head, _, _, number, arguments @ ..] = info;
-    let is_entry = head as u8 == libc::PTRACE_SYSCALL_INFO_ENTRY;
-    (is_entry && head >> 63 == 1).then_some((number.cast_signed(), arguments))
+    match head as u8 {
+        _ if head >> 63 == 0 => None,
+        libc::PTRACE_SYSCALL_INFO_ENTRY => Some(CallStop::Entry(number.cast_signed(), arguments)),
+        // The result and `is_error` take the places of the number and the first argument.
+        libc::PTRACE_SYSCALL_INFO_EXIT if arguments[0] as u8 == 0 => Some(CallStop::Success),
+        _ => None,
+    }
 }
 
 /// Returns the general registers of a thread, once [`interrupt`] has stopped it.

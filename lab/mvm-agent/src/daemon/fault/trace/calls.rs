@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use glob::Pattern;
 
 use crate::daemon::fault::{data_files::may_hold_data, process::REMOVED};
-use crate::daemon::sys;
 use crate::trace::{FileCall, FilePoint};
 
 /// The crate `libc` lacks these numbers for arm64.
@@ -46,19 +45,25 @@ pub(super) struct EarlierCalls {
 }
 
 impl EarlierCalls {
-    pub(super) fn mark(&mut self, thread: i32, call: &mut Call) {
-        use FileCall::{Create, Remove, Rename, Resize, Sync, Write};
+    /// Notes a call that has succeeded.
+    pub(super) fn add(&mut self, thread: i32, call: &Call) {
+        use FileCall::{Create, Sync, Write};
         if call.kind == Create && self.unwritten.len() < UNWRITTEN_MAX {
             self.unwritten.insert(call.paths[0].clone());
+        } else if call.kind == Write {
+            self.unwritten.remove(&call.paths[0]);
         }
-        let is_first_write = call.kind == Write && self.unwritten.remove(&call.paths[0]);
+        if call.kind != Sync && call.data_path().is_some() {
+            self.last.insert(thread, call.kind);
+        }
+    }
+
+    pub(super) fn mark(&self, thread: i32, call: &mut Call) {
+        use FileCall::{Remove, Rename, Resize, Write};
+        let is_first_write = call.kind == Write && self.unwritten.contains(&call.paths[0]);
         // A shell writes its files through standard output.
         call.is_output &= !is_first_write;
-        let last = call
-            .data_path()
-            .filter(|_| call.kind != Sync)
-            .and_then(|_| self.last.insert(thread, call.kind));
-        call.mark = match (call.kind, last) {
+        call.mark = match (call.kind, self.last.get(&thread)) {
             _ if is_first_write => FilePoint::NEW.to_owned(),
             (Write, Some(last @ (Remove | Rename | Resize))) => {
                 format!("{}{last})", FilePoint::AFTER)
@@ -96,9 +101,8 @@ impl Call {
 }
 
 /// Returns the file call that a thread is about to make, if any.
-pub(super) fn entered_by(thread: i32) -> Option<Call> {
+pub(super) fn entered_by(thread: i32, number: i64, [a, b, c, d]: [u64; 4]) -> Option<Call> {
     use FileCall::{Create, Mkdir, Remove, Rename, Resize, Sync, Write};
-    let (number, [a, b, c, d]) = sys::entered_call(thread)?;
     let open = |descriptor| path_of(thread, descriptor);
     let at = |directory, address| path_at(thread, directory, address);
     let creates = |flags: u64| flags as i32 & (libc::O_CREAT | libc::O_TRUNC) != 0;
@@ -197,6 +201,7 @@ mod tests {
                 mark: String::new(),
             };
             earlier.mark(1, &mut call);
+            earlier.add(1, &call);
             call.point().map(|it| it.file).unwrap_or_default()
         });
         let file = "/data/CURRENT/lastEpoch-*/*/gen.*";
@@ -230,6 +235,7 @@ mod tests {
                 mark: String::new(),
             };
             earlier.mark(thread, &mut call);
+            earlier.add(thread, &call);
             call.point().map(|it| it.file).unwrap_or_default()
         });
         let file = "/data/wal.*";

@@ -13,10 +13,11 @@ use std::{thread, time::Duration};
 
 use glob::Pattern;
 
+use self::calls::Call;
 pub(in crate::daemon) use self::scope::mark_start;
 use self::scope::{Role, Scope};
 use super::process::{Status, status_field};
-use crate::daemon::sys::{self, Resume};
+use crate::daemon::sys::{self, CallStop, Resume};
 use crate::trace::{FilePoint, TraceOrder, TraceReport};
 
 /// A report must fit into its pipe, because the daemon that reads it may wait for the tracer.
@@ -25,8 +26,14 @@ const POINTS_BYTES_MAX: usize = 48 << 10;
 const POINT_BYTES: usize = 40;
 const CALL_STOP: i32 = libc::SIGTRAP | 0x80;
 
+#[derive(Default)]
+struct Count {
+    calls: u64,
+    has_succeeded: bool,
+}
+
 struct Progress {
-    points: BTreeMap<FilePoint, u64>,
+    points: BTreeMap<FilePoint, Count>,
     bytes: usize,
     hit: Option<String>,
 }
@@ -41,17 +48,21 @@ impl Progress {
         PROGRESS.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn count(&mut self, point: FilePoint) {
-        if let Some(count) = self.points.get_mut(&point) {
-            *count += 1;
-        } else if self.bytes < POINTS_BYTES_MAX {
+    /// Returns `None` if the call has no point, or a new one that does not fit into a report.
+    fn count_of(&mut self, call: &Call) -> Option<&mut Count> {
+        let point = call.point()?;
+        if !self.points.contains_key(&point) && self.bytes < POINTS_BYTES_MAX {
             self.bytes += POINT_BYTES + point.file.len();
-            self.points.insert(point, 1);
+            self.points.insert(point.clone(), Count::default());
         }
+        self.points.get_mut(&point)
     }
 
     fn print(&self, error: Option<String>) {
-        let points = Vec::from_iter(self.points.iter().map(|(it, count)| (it.clone(), *count)));
+        // Calls that only fail, such as the removal of an absent file, change nothing. Among others
+        // they count, because a call is held before its result is known.
+        let points = self.points.iter().filter(|(_, it)| it.has_succeeded);
+        let points = Vec::from_iter(points.map(|(it, count)| (it.clone(), count.calls)));
         let hit = self.hit.clone();
         let line = serde_json::to_string(&TraceReport { points, hit, error });
         // If the host has gone, the input closes too.
@@ -82,12 +93,13 @@ fn run(order: &str) -> io::Result<()> {
     let scope = Scope::attach(&order)?;
     Progress::lock().print(None);
     let (mut roles, mut matches, mut held) = (BTreeMap::new(), 0, None);
-    let mut earlier = calls::EarlierCalls::default();
+    let (mut earlier, mut entered) = (calls::EarlierCalls::default(), BTreeMap::new());
     while let Some((thread, stop)) = sys::peek_tracee() {
         let Some(stop) = stop else {
             // This passes the exit status on to the parent.
             sys::consume_event(thread, libc::WEXITED);
             roles.remove(&thread);
+            entered.remove(&thread);
             if held == Some(thread) {
                 break;
             }
@@ -98,10 +110,20 @@ fn run(order: &str) -> io::Result<()> {
             continue;
         }
         let is_frozen = Progress::lock().hit.is_some();
-        if !is_frozen && let Some(mut call) = calls::entered_by(thread) {
+        let call_stop = sys::call_stop(thread);
+        if let (Some(call), Some(CallStop::Success)) = (entered.remove(&thread), &call_stop) {
+            earlier.add(thread, &call);
+            if let Some(count) = Progress::lock().count_of(&call) {
+                count.has_succeeded = true;
+            }
+        }
+        if !is_frozen
+            && let Some(CallStop::Entry(number, arguments)) = call_stop
+            && let Some(mut call) = calls::entered_by(thread, number, arguments)
+        {
             earlier.mark(thread, &mut call);
-            if let Some(point) = call.point() {
-                Progress::lock().count(point);
+            if let Some(count) = Progress::lock().count_of(&call) {
+                count.calls += 1;
             }
             if let Some(target) = target
                 && let Some(path) = call.matching_path(&target.point, glob.as_ref())
@@ -112,6 +134,7 @@ fn run(order: &str) -> io::Result<()> {
                     freeze_after(target.hold_ms, thread, path.clone())?;
                 }
             }
+            entered.insert(thread, call);
         }
         if is_frozen || held == Some(thread) {
             sys::consume_event(thread, libc::WSTOPPED);
