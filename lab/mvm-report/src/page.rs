@@ -52,6 +52,9 @@ pub(crate) fn story(events: &str, workload: Option<&Workload>) -> Story {
     story
         .bands
         .sort_by(|one, other| one.from_ms.total_cmp(&other.from_ms));
+    if let Some(workload) = workload {
+        workload.name_aims(&mut story.bands);
+    }
     story
 }
 

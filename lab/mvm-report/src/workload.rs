@@ -50,13 +50,39 @@ impl Workload {
         &self.file["coverage"]
     }
 
+    /// Returns each fault that happened, with its start and end.
+    fn faults(&self) -> impl Iterator<Item = (&Value, &Value)> {
+        let spans = elements(&self.file["spans_ms"]);
+        elements(&self.file["faults"]).iter().zip(spans)
+    }
+
+    /// Adds its file call to the outages of each aimed fault that hit. `bands` are in order.
+    pub(crate) fn name_aims(&self, bands: &mut [Band]) {
+        for (fault, span) in self.faults() {
+            let (Some(label), Some(from), Some(to)) =
+                (aim_label(&fault["aim"]), span[0].as_f64(), span[1].as_f64())
+            else {
+                continue;
+            };
+            for machine in strings(&fault["machines"]) {
+                // An earlier outage in the span only began the recovery at which the fault aims.
+                let last = bands.iter_mut().rfind(|band| {
+                    let (names, _) = band.name.split_once(": ").unwrap_or_default();
+                    band.kind == Kind::Machine
+                        && (from..to).contains(&band.from_ms)
+                        && names.split(", ").any(|name| name == machine)
+                });
+                if let Some(band) = last.filter(|band| !band.name.ends_with(&label)) {
+                    band.name += &label;
+                }
+            }
+        }
+    }
+
     /// What no event of the lab has: cuts of clients, thread pauses, and the time from a kill to
     /// its restart.
     pub(crate) fn bands(&self) -> impl Iterator<Item = Band> {
-        let faults = elements(&self.file["faults"])
-            .iter()
-            .zip(elements(&self.file["spans_ms"]));
-        faults.filter_map(|(fault, span)| {
+        self.faults().filter_map(|(fault, span)| {
             let (what, kind, row) = match (fault["fault"].as_str()?, fault["replies"] == true) {
                 ("client-cut", true) => ("replies to clients are lost", Kind::Cut, "client cut"),
                 ("client-cut", false) => ("requests of clients are lost", Kind::Cut, "client cut"),
@@ -110,10 +136,59 @@ impl Workload {
     }
 }
 
+fn aim_label(aim: &Value) -> Option<String> {
+    let (call, path) = (
+        aim["target"]["point"]["call"].as_str()?,
+        aim["hit"].as_str()?,
+    );
+    Some(match aim["during"] == "recovery" {
+        true => format!(" (aimed at {call} {path}, during recovery)"),
+        false => format!(" (aimed at {call} {path})"),
+    })
+}
+
 /// A labelled command line that one click selects.
 pub(crate) fn command(id: &str, label: &str, words: &[String]) -> String {
     format!(
         "<p class=\"label\" id=\"{id}\">{label}</p>\n<pre class=\"command\" tabindex=\"0\" aria-labelledby=\"{id}\">{}</pre>\n",
         escape(&shell_line(words))
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_outage_of_an_aimed_fault_that_hit_names_its_call() {
+        let fault = |machines: &[&str], during: &str, hit: Option<&str>| {
+            let aim = json!({"during": during, "target": {"point": {"call": "sync"}}, "hit": hit});
+            json!({"machines": machines, "aim": aim})
+        };
+        let faults = [
+            fault(&["n1"], "recovery", Some("/a")),
+            fault(&["n2"], "work", None),
+            fault(&["n1", "n2"], "work", Some("/b")),
+        ];
+        let file = json!({"faults": faults, "spans_ms": [[0, 3], [2, 3], [3, 4]]});
+        let workload = Workload::read(&file.to_string(), Folder::Name(String::new())).unwrap();
+        let outages = [(0.0, "n1"), (1.0, "n1"), (2.0, "n2"), (3.0, "n1, n2")];
+        let mut bands = outages.map(|(from_ms, names)| Band {
+            name: format!("{names}: off"),
+            kind: Kind::Machine,
+            row: String::new(),
+            from_ms,
+            to_ms: None,
+        });
+        workload.name_aims(&mut bands);
+        let expected = [
+            "n1: off",
+            "n1: off (aimed at sync /a, during recovery)",
+            "n2: off",
+            "n1, n2: off (aimed at sync /b)",
+        ];
+        assert_eq!(bands.map(|band| band.name), expected);
+    }
 }

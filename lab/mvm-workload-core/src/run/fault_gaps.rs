@@ -44,7 +44,10 @@ pub(super) fn find(faults: &FaultPhase<'_>) -> Vec<Evidence> {
     }
     let coverage = faults.traffic.coverage();
     gaps.extend(coverage.system.gaps());
-    gaps.extend(coverage.aiming_remark());
+    // A saved schedule aims only at its own points.
+    if faults.nemesis.origin != Origin::Replay {
+        gaps.extend(coverage.aiming_remark());
+    }
     let mut of_kinds = coverage.fault_gaps();
     if let Some(why) = faults.early_end {
         for kind in coverage.missing_faults() {

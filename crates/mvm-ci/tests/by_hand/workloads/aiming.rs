@@ -33,7 +33,8 @@ fn a_kill_within_an_operation_is_named_and_replayed() {
     for file in ["verdict.json", "report.html"] {
         assert!(test.read(&run, file).contains(hit), "{file}");
     }
-    test.expect(&format!("replay {run}"), 1, hit);
+    let said = test.expect(&format!("replay {run}"), 1, hit);
+    assert!(said.contains("(aimed at write /data/meta)"), "{said}");
 
     let fixed = topology.replace(">/data/meta", ">>/data/log");
     let replay = format!("replay {run} --test .");
@@ -64,7 +65,8 @@ fn a_regression_test_follows_its_window_and_needs_its_operation() {
         (&fixed, 0, "times before, 0 of"),
     ] {
         test.write("topology.toml", topology);
-        test.expect(&run, code, words);
+        let said = test.expect(&run, code, words);
+        assert!(!said.contains("no fault was aimed"), "{said}");
     }
 }
 
@@ -79,15 +81,19 @@ fn a_kill_within_a_recovery_is_replayed_exactly_and_shrunk() {
 
 #[test]
 fn a_power_loss_is_aimed_unless_stop_is_ruled_out() {
-    let appends = "['sh', '-c', 'httpd -f & while sleep 0.1; do echo >>/data/log; done']";
+    // A call that always fails is no point.
+    let step = "rmdir /data/absent 2>/dev/null; echo >>/data/log";
+    let appends = format!("['sh', '-c', 'httpd -f & while sleep 0.1; do {step}; done']");
     let server = format!("{appends}\ndata_disk = true");
     let test = Test::new(&topology(&server, "kinds = ['power'], aim = true"), "pass");
     let hit = "/data/log, during normal work";
     let said = test.expect("test . --for 20s --time 5s --seed 1", 0, "power hit");
     let runs = std::fs::read_dir(test.0.path().join("mvm-ci-runs")).unwrap();
-    let mut events =
-        runs.flat_map(|it| std::fs::read_to_string(it.unwrap().path().join("events.jsonl")));
-    assert!(events.any(|it| it.contains(hit)), "{said}");
+    let events = String::from_iter(
+        runs.flat_map(|it| std::fs::read_to_string(it.unwrap().path().join("events.jsonl"))),
+    );
+    assert!(events.contains(hit), "{said}");
+    assert!(!(events + &said).contains("/data/absent"), "{said}");
     let said = test.expect("test . --time 5s --faults power,stop,-stop", 0, "passed");
     assert!(!said.contains("file point"), "{said}");
 }
