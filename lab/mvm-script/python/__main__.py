@@ -11,7 +11,7 @@ from typing import List
 
 from mvm_ci_driver import preparation, script, simulation
 from mvm_ci_driver.engine import Engine
-from mvm_ci_driver.world import Driver
+from mvm_ci_driver.world import SCRIPT_GLOBALS, Driver
 
 
 def main(arguments: List[str]) -> int:
@@ -26,6 +26,7 @@ def main(arguments: List[str]) -> int:
     # Scripts write their outputs to $out, as under Nix.
     os.environ["out"] = str(driver.out_dir)
     names = driver.names()
+    SCRIPT_GLOBALS.update(names)
     thread_errors = script.tell_of_threads(driver.logger)
     if arguments[0] == "run":
         sys.stdout = Printed(engine)

@@ -9,7 +9,13 @@ const TOP_LEVEL_FILES: &[(&str, &str)] = &[
     ("__main__.py", include_str!("../python/__main__.py")),
     ("test_driver.py", include_str!("../python/test_driver.py")),
 ];
-/// The files of the package, by name.
+/// The package that users import, and its files.
+const PUBLIC_PACKAGE: &str = "mvm_ci";
+const PUBLIC_FILES: &[(&str, &str)] = &[
+    ("__init__.py", include_str!("../python/mvm_ci/__init__.py")),
+    ("script.py", include_str!("../python/mvm_ci/script.py")),
+];
+/// The files of [`PACKAGE`], by name.
 const FILES: &[(&str, &str)] = &[
     (
         "__init__.py",
@@ -47,6 +53,7 @@ const FILES: &[(&str, &str)] = &[
         "faults.py",
         include_str!("../python/mvm_ci_driver/faults.py"),
     ),
+    ("lab.py", include_str!("../python/mvm_ci_driver/lab.py")),
     ("log.py", include_str!("../python/mvm_ci_driver/log.py")),
     (
         "machine.py",
@@ -92,11 +99,17 @@ const FILES: &[(&str, &str)] = &[
     ("world.py", include_str!("../python/mvm_ci_driver/world.py")),
 ];
 
+const DIRECTORIES: [(&str, &[(&str, &str)]); 3] = [
+    ("", TOP_LEVEL_FILES),
+    (PUBLIC_PACKAGE, PUBLIC_FILES),
+    (PACKAGE, FILES),
+];
+
 /// Writes the Python side into a folder.
 pub(crate) fn write(folder: &Path) -> io::Result<()> {
-    let package = folder.join(PACKAGE);
-    std::fs::create_dir(&package)?;
-    for (folder, files) in [(folder, TOP_LEVEL_FILES), (&package, FILES)] {
+    for (directory, files) in DIRECTORIES {
+        let folder = folder.join(directory);
+        std::fs::create_dir_all(&folder)?;
         for (name, text) in files {
             std::fs::write(folder.join(name), text)?;
         }
@@ -111,8 +124,8 @@ mod tests {
     #[test]
     fn all_files_are_carried() {
         let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("python");
-        for (folder, files) in [(beside.join(PACKAGE), FILES), (beside, TOP_LEVEL_FILES)] {
-            let mut there: Vec<String> = std::fs::read_dir(folder)
+        for (directory, files) in DIRECTORIES {
+            let mut there: Vec<String> = std::fs::read_dir(beside.join(directory))
                 .unwrap()
                 .map(|entry| entry.unwrap().file_name().into_string().unwrap())
                 .filter(|name| name.ends_with(".py"))

@@ -90,7 +90,7 @@ class SteppedEngine(Engine):
         new, self._modules = sys.modules.keys() - self._modules, frozenset(sys.modules)
         for name in sorted(new):
             file = Path(getattr(sys.modules[name], "__file__", None) or "/")
-            is_ours = name.partition(".")[0] in ("mvm_ci_driver", "test_driver")
+            is_ours = name.partition(".")[0] in ("mvm_ci", "mvm_ci_driver", "test_driver")
             if not is_ours and file.parent.resolve().is_relative_to(self._folder) and file.is_file():
                 self.tell("test", {"imported": {"name": name, "hash": hashlib.sha256(file.read_bytes()).hexdigest()}})
 

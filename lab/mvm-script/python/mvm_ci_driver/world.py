@@ -27,6 +27,9 @@ from mvm_ci_driver.network import Network, Vlan
 from mvm_ci_driver.waiting import PollingConditions, retry
 from mvm_ci_driver.workload import Workload
 
+# What `mvm_ci.script` exports. It is empty unless mvm-ci has started this Python.
+SCRIPT_GLOBALS: Dict[str, Any] = {}
+
 
 class AssertionTester(unittest.TestCase):
     """The `t` of scripts. Its failures are failed assertions of the script."""
