@@ -1,6 +1,7 @@
 """Writes a wheel, for `uvx mvm-ci` and pip: `python3 wheel.py TREE VERSION TAG WHEEL`.
 
-TREE is what tree.sh made; the wheel has its program and licences, and no Python. TAG is the platform's.
+TREE is what tree.sh made; the wheel has its program and licences, and the Python packages of lab/mvm-script.
+TAG is the platform's.
 """
 
 import base64
@@ -17,6 +18,8 @@ Name: mvm-ci
 Version: {version}
 Summary: Tests replicated services on clusters of real virtual machines
 License: MIT OR Apache-2.0
+Classifier: Framework :: Pytest
+Classifier: Typing :: Typed
 Description-Content-Type: text/plain
 
 `mvm-ci doctor` lists what this host lacks, and how to install it.
@@ -29,11 +32,21 @@ Root-Is-Purelib: false
 Tag: py3-none-{tag}
 """
 
+ENTRY_POINTS = """\
+[pytest11]
+mvm_ci = mvm_ci_pytest
+"""
+
+SOURCES = Path(__file__).parent.parent / "lab/mvm-script/python"
+
 
 def main(tree: Path, version: str, tag: str, wheel: Path) -> None:
     information = f"mvm_ci-{version}.dist-info"
     program = (tree / "bin/mvm-ci").read_bytes()
     files = {f"mvm_ci-{version}.data/scripts/mvm-ci": (0o755, program)}
+    for file in sorted([*SOURCES.glob("mvm_ci*/*.py"), *SOURCES.glob("mvm_ci*/py.typed")]):
+        files[str(file.relative_to(SOURCES))] = (0o644, file.read_bytes())
+    files[f"{information}/entry_points.txt"] = (0o644, ENTRY_POINTS.encode())
     for file in sorted((tree / "share/doc/mvm-ci/licences").iterdir()):
         files[f"{information}/licenses/{file.name}"] = (0o644, file.read_bytes())
     files[f"{information}/METADATA"] = (0o644, METADATA.format(version=version).encode())

@@ -15,9 +15,10 @@ use expect_test::{Expect, expect};
 use tempfile::TempDir;
 
 /// From PyPI. A newer version may complain of more.
-const LINTERS: [&str; 5] = [
+const LINTERS: [&str; 6] = [
     "check-jsonschema==0.40.0",
     "mypy==2.5.0",
+    "pytest==9.2.0",
     "ruff==0.17.8",
     "ty==1.5.0",
     "zizmor==1.33.1",
@@ -39,7 +40,7 @@ const CHECKS: [&str; 12] = [
     "mypy --strict --cache-dir=/dev/null packaging lab/mvm-script/tests/public.py cli/mvm-ci-core/templates/workload",
     "mypy --strict --cache-dir=/dev/null --ignore-missing-imports cli/mvm-ci-core/templates/assertions lab/mvm-workload-core/src/commands/catalog.py",
     "for client in scenarios/*/client.py xtask/bugs/client.py; do mypy --strict --cache-dir=/dev/null $client || exit; done",
-    "cd lab/mvm-script/python && mypy --strict --cache-dir=/dev/null --follow-imports=silent mvm_ci_driver/bisection.py mvm_ci_driver/timeline.py mvm_ci_driver/travel.py mvm_ci_driver/faults.py mvm_ci_driver/preparation.py mvm_ci_driver/simulation.py mvm_ci_driver/workload.py",
+    "cd lab/mvm-script/python && mypy --strict --cache-dir=/dev/null --follow-imports=silent mvm_ci mvm_ci_pytest mvm_ci_driver/bisection.py mvm_ci_driver/lab.py mvm_ci_driver/timeline.py mvm_ci_driver/travel.py mvm_ci_driver/faults.py mvm_ci_driver/preparation.py mvm_ci_driver/simulation.py mvm_ci_driver/workload.py",
 ];
 
 fn root() -> PathBuf {

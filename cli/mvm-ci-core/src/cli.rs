@@ -57,7 +57,7 @@ pub use self::{
         WaitArgs, WorkArgs,
     },
     job_file::{CheckJobsArgs, RefArgs, RunJobArgs},
-    lab::{AcceleratorArg, ConsoleArgs, LabArgs, RunArgs, SshArgs, UpArgs},
+    lab::{AcceleratorArg, ConsoleArgs, LabArgs, PytestArgs, RunArgs, SshArgs, UpArgs},
     machine_job::{CheckoutArg, MachineArgs, NetworkArg},
     node::NodeArgs,
     pack::{PackArgs, TrustArgs},
@@ -160,6 +160,9 @@ pub enum Command {
     Pack(PackArgs),
     /// Saves the failure of a workload as a regression test, which `mvm-ci test` then runs
     Regress(RegressArgs),
+    /// Runs the machines of one test, for the pytest plugin
+    #[command(hide = true)]
+    PytestEngine(PytestArgs),
 }
 
 /// Flags of `mvm-ci serve`. All but `restore` and `replace` are also configuration keys and

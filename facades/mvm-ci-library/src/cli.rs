@@ -172,7 +172,7 @@ released_args! {
 
 released_subcommands! {
     /// Subcommands of `mvm-ci`.
-    enum Command without ["debug", "explain", "init", "merge", "pack", "regress", "run", "worker"] {
+    enum Command without ["debug", "explain", "init", "merge", "pack", "pytest-engine", "regress", "run", "worker"] {
         Serve(ServeArgs) = "serve",
         Job(JobArgs) = "job",
         Schedule(ScheduleArgs) = "schedule",

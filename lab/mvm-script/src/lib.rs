@@ -10,6 +10,7 @@
 //! `wire` defines the requests, and `dispatch` routes them to `lifecycle`, `faults`, `commands`,
 //! `waits`, `files` and `network`. `firewall` and `shaping` warn about ineffective commands.
 //! `preparation` caches the requests before a workload, and `debugger` serves `mvm-ci debug`.
+//! `pytest` serves a test whose Python process is pytest, not our child.
 
 mod command_output;
 mod commands;
@@ -26,6 +27,7 @@ mod machine;
 mod network;
 mod plain;
 mod preparation;
+mod pytest;
 mod python;
 mod scenarios;
 mod session;
@@ -38,6 +40,7 @@ mod workload;
 pub use self::{
     commands::shell_command,
     debugger::{Debugger, Replayer},
+    pytest::{PytestEnd, serve_pytest},
     python::PythonError,
     scenarios::{Prompt, ScriptError, ScriptTest, topology_file},
     workload::{Workload, WorkloadFuture},

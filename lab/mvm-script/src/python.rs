@@ -199,22 +199,34 @@ pub(crate) async fn run(
     let outcome = tokio::select! {
         biased;
         outcome = started.serve(&session, attempt, allowed) => outcome,
-        () = session.use_up(allowed) => {
-            let limit = mvm_text::duration::show(allowed);
-            let message = format!("the script did not end within {limit} and was stopped");
-            Err(Evidence::new(Code::Timeout, message).after_waiting(allowed))
-        }
+        () = session.use_up(allowed) => Err(timed_out("script", allowed)),
     };
     // A script that ends during a replay is started again, and may then take another course.
     if attempt.and_then(ScriptAttempt::mode) == Some(PreparationMode::Replay) {
         return outcome.map(drop);
     }
+    conclude(&session, outcome, is_script).await
+}
+
+/// Returns the evidence that `body`, a script or a test, has reached its time limit.
+pub(crate) fn timed_out(body: &str, allowed: Duration) -> Evidence {
+    let limit = mvm_text::duration::show(allowed);
+    let message = format!("the {body} did not end within {limit} and was stopped");
+    Evidence::new(Code::Timeout, message).after_waiting(allowed)
+}
+
+/// Reports the gaps in a script's result, and adds the failed starts that it has not seen.
+pub(crate) async fn conclude(
+    session: &ScriptSession<'_>,
+    result: ScriptResult,
+    awaits_starts: bool,
+) -> Outcome {
     let tests_not_run =
-        outcome.map_err(|failure| with_start_error(failure, session.take_start_error()))?;
+        result.map_err(|failure| with_start_error(failure, session.take_start_error()))?;
     for gap in tests_not_run {
-        run.report(gap);
+        session.run.report(gap);
     }
-    if is_script {
+    if awaits_starts {
         for machine in session.machines.values() {
             machine.finish_first_start().await;
         }

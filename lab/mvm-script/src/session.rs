@@ -3,7 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     io::{self, IsTerminal},
-    sync::{Arc, atomic::AtomicU64},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -54,6 +57,7 @@ pub(crate) struct ScriptSession<'r> {
     /// Machines that already had the warning about shaping eth0.
     pub(crate) shaped: SyncMutex<BTreeSet<String>>,
     pub(crate) is_at_breakpoint: Watched<bool>,
+    pub(crate) is_skipped: AtomicBool,
     subtests: SyncMutex<Vec<(String, Instant)>>,
     finished: SyncMutex<Option<ScriptResult>>,
 }
@@ -83,6 +87,7 @@ impl<'r> ScriptSession<'r> {
             firewalls: SyncMutex::default(),
             shaped: SyncMutex::default(),
             is_at_breakpoint: Watched::default(),
+            is_skipped: AtomicBool::default(),
             subtests: SyncMutex::default(),
             finished: SyncMutex::default(),
         }
@@ -151,7 +156,9 @@ impl<'r> ScriptSession<'r> {
                 tests_not_run,
                 tests_raised,
                 thread_errors,
+                is_skipped,
             } => {
+                self.is_skipped.store(is_skipped, Ordering::Relaxed);
                 for error in thread_errors {
                     self.run.remark(error);
                 }

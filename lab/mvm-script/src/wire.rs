@@ -291,6 +291,9 @@ pub(crate) enum TestVerb {
         /// Summaries of the exceptions that ended threads.
         #[serde(default)]
         thread_errors: Vec<String>,
+        /// Whether a test in pytest has skipped itself.
+        #[serde(default)]
+        is_skipped: bool,
     },
 }
 

@@ -9,6 +9,8 @@ use mvm_verdict::{Code, Evidence};
 pub enum TestBody {
     /// A Python script.
     Script,
+    /// A function in pytest.
+    Pytest,
     /// A closure in Rust.
     Rust,
 }
@@ -46,6 +48,7 @@ impl Guards {
     pub fn report_gaps(&mut self, run: &Run) {
         let (body, remedy) = match self.body {
             TestBody::Script => ("script", "workload.run() in it"),
+            TestBody::Pytest => ("test", "mvm.workload.run() in it"),
             TestBody::Rust => (
                 "test",
                 "Cluster::run_workload, or Topology::without_workload",

@@ -5,9 +5,11 @@ pub mod failure;
 mod guards;
 pub mod hunt;
 mod load;
+mod pytest;
 pub mod regression;
 
 pub use self::{
     guards::{Guards, TestBody},
     load::{LoadError, Test, Wanted, workload_of},
+    pytest::run_pytest,
 };

@@ -92,6 +92,25 @@ pub struct UpArgs {
     pub compose: ComposeArgs,
 }
 
+/// Flags of `mvm-ci pytest-engine`.
+#[derive(Debug, Args)]
+pub struct PytestArgs {
+    /// A topology or compose file, or a folder with one
+    pub topology: PathBuf,
+    /// Name of the run
+    #[arg(long)]
+    pub name: String,
+    /// Argument with which pytest runs the test again
+    #[arg(long)]
+    pub test: String,
+    /// Lab settings.
+    #[command(flatten)]
+    pub run: RunArgs,
+    /// Selection of compose files.
+    #[command(flatten)]
+    pub compose: ComposeArgs,
+}
+
 /// Flags of `mvm-ci ssh`.
 #[derive(Debug, Args)]
 #[command(after_help = attach_help(

@@ -27,6 +27,7 @@ mod output;
 mod pack;
 mod past_run;
 mod progress;
+mod pytest;
 mod qemu_opts;
 mod regress;
 mod repl;
@@ -125,6 +126,7 @@ fn dispatch(command: Command) -> CommandResult<ExitCode> {
         },
         Command::Client(arguments) => Plain.run(workload::client(arguments)),
         Command::Repl(arguments) => Plain.run(repl::repl(arguments)),
+        Command::PytestEngine(arguments) => Plain.run(pytest::engine(arguments)),
         Command::Debug(arguments) => {
             Plain.run(finish("debug", arguments.json, debug::debug(arguments)))
         }

@@ -18,6 +18,7 @@ mod paths;
 mod ports;
 #[path = "../support/pty.rs"]
 mod pty;
+mod pytest;
 mod suite;
 mod terminal;
 mod tutorial;

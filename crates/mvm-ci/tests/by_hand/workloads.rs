@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::pty::Pty;
 
-const TOPOLOGY: &str = r#"
+pub(crate) const TOPOLOGY: &str = r#"
 workload = { kind = "register", program = ["python3", "client.py"], port = 80, clients = 1, time = "1s" }
 faults = { kinds = [], every = "1s", recovery = "2m" }
 [machines.one]
@@ -27,7 +27,7 @@ services.web.command = ["httpd", "-f"]
 "#;
 
 /// One client with registers of its own. `BUG` may change what it has and what it answers.
-const CLIENT: &str = r#"
+pub(crate) const CLIENT: &str = r#"
 import json, os, sys, time
 
 values, count = {}, 0

@@ -51,7 +51,15 @@ class Engine:
         self._listen()
 
     def _listen(self) -> None:
-        threading.Thread(target=self._read, daemon=True).start()
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
+
+    def close(self) -> None:
+        """Ends the connection, for a process that outlives it."""
+        self._socket.shutdown(socket.SHUT_RDWR)
+        self._reader.join()
+        self._lines.close()
+        self._socket.close()
 
     def watch_files(self) -> None:
         """Reports the files that are read from now on, other than those of the system and Python."""

@@ -1,0 +1,93 @@
+"""The pytest plugin: the fixture and the marker `mvm`, and the verdict in pytest's reports.
+
+pytest loads this file in every project of an environment, so it uses only what old versions of
+pytest have, and imports the rest when a test asks for the fixture.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from typing import TYPE_CHECKING, Any
+
+import pytest
+from _pytest.runner import runtestprotocol
+
+if TYPE_CHECKING:
+    from mvm_ci import Lab
+
+    from mvm_ci_pytest.run import Run
+
+# The run of the current test, from the set-up of its fixture until its last report.
+_runs: dict[pytest.Item, Run] = {}
+# The tests whose reports wait for their verdict, each with its failure so far.
+_waiting: dict[pytest.Item, pytest.TestReport | None] = {}
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers", "mvm(path, *flags): the topology of the fixture mvm, and flags of `mvm-ci repl` for it"
+    )
+
+
+@pytest.fixture
+def mvm(request: pytest.FixtureRequest) -> Iterator[Lab]:
+    """Fresh virtual machines from the topology beside the test, or from that of the marker `mvm`."""
+    from mvm_ci_pytest.run import Run
+
+    run = _runs[request.node] = Run(request.node)
+    try:
+        yield run.start()
+    finally:
+        run.end()
+
+
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
+    """Holds a test's reports back until its verdict, which comes last: the debugger and the
+    teardown of other fixtures still need the machines.
+    """
+    if "mvm" not in getattr(item, "fixturenames", ()):
+        return None
+    item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
+    _waiting[item] = None
+    try:
+        reports = runtestprotocol(item, log=False, nextitem=nextitem)
+    except BaseException:
+        if item in _runs:
+            _runs[item].interrupt()
+        # A failure still counts if the user quits the debugger.
+        if _waiting[item] is not None:
+            item.ihook.pytest_runtest_logreport(report=_waiting[item])
+        raise
+    finally:
+        del _waiting[item]
+        run = _runs.pop(item, None)
+    for report in reports if run is None else run.amend(reports):
+        item.ihook.pytest_runtest_logreport(report=report)
+    item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+    return True
+
+
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+    run = _runs.get(item)
+    if run is not None and call.excinfo is not None and not item.config.getoption("fulltrace"):
+        run.trim(call.excinfo.value)
+    report = (yield).get_result()
+    if run is None:
+        return
+    run.note(call, report)
+    if item in _waiting:
+        _waiting[item] = report if report.failed else _waiting[item]
+    elif call.when == "teardown":
+        # The earlier reports are out: another plugin runs the test, or it called `getfixturevalue`.
+        _runs.pop(item).amend_teardown(report)
+
+
+def pytest_enter_pdb() -> None:
+    for run in _runs.values():
+        run.set_at_breakpoint(True)
+
+
+def pytest_leave_pdb() -> None:
+    for run in _runs.values():
+        run.set_at_breakpoint(False)
