@@ -21,6 +21,9 @@ const STOP: &str = "stop the server on";
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(20);
 /// Killed processes end, and systemd notices it, within seconds even on a busy host.
 const SETTLING_TIMEOUT: Duration = Duration::from_secs(120);
+/// Under a CPU limit, a machine that boots may not respond until that ends, and a workload's faults
+/// do not end during this wait.
+const THROTTLED_TIMEOUT: Duration = Duration::from_secs(20);
 /// systemd's own restart is awaited if its delay is shorter. Cutting it short might stop a server
 /// that has just started.
 const RESTART_DELAY_AWAITED_SECONDS: f64 = 10.0;
@@ -174,7 +177,8 @@ impl Machine {
     /// It does not wait until the server is ready.
     ///
     /// It does nothing while a stalled disk has the server's program or keeps its killed processes
-    /// from ending: call it again when the disk responds.
+    /// from ending: call it again when the disk responds. It also gives up if systemd is too slow
+    /// under a CPU limit.
     ///
     /// # Errors
     ///
@@ -204,8 +208,12 @@ impl Machine {
                 Err(error) => ProbeResult::Done(Err(error)),
             }
         };
-        self.wait_for(&format!("{name} start"), SETTLING_TIMEOUT, probe)
-            .await?
+        let condition = format!("{name} start");
+        if self.has_cpu_limit() {
+            let started = self.wait_for(&condition, THROTTLED_TIMEOUT, probe).await;
+            return started.unwrap_or(Ok(false));
+        }
+        self.wait_for(&condition, SETTLING_TIMEOUT, probe).await?
     }
 
     /// Returns whether a server is a unit of systemd that has no process now.

@@ -241,7 +241,16 @@ async fn a_unit_is_killed_and_started(machine: &Machine) -> Outcome {
         ensure!(machine.start_server(&server).await?, "it was not started");
         machine.wait_for_open_port(22, ALLOWED).await?;
     }
-    Ok(())
+    // Under a CPU limit, a systemd that does not respond is no error.
+    let hang = "cd /usr/local/bin && echo 'exec sleep 30' >systemctl && chmod +x systemctl";
+    machine.succeed(hang).await?;
+    machine.kill(&server.process).await?;
+    machine.cpu(0.9).await?;
+    ensure!(!machine.start_server(&server).await?, "it was started");
+    machine.cpu(1.0).await?;
+    machine.succeed("rm /usr/local/bin/systemctl").await?;
+    ensure!(machine.start_server(&server).await?, "it was not started");
+    Ok(machine.wait_for_open_port(22, ALLOWED).await?)
 }
 
 /// The daemon of the first start is killed before it has written its PID file.

@@ -128,6 +128,10 @@ impl Machine {
         Ok(())
     }
 
+    pub(crate) fn has_cpu_limit(&self) -> bool {
+        self.wanted().cpu.is_some()
+    }
+
     /// Replaces the CPU limiter to match the ledger.
     pub(crate) fn restart_cpu_limiter(&self, running: &Running) {
         let share = self.wanted().cpu;
