@@ -31,6 +31,8 @@ impl FaultInjector<'_> {
         target: Option<TraceTarget>,
     ) -> Result<Trace, String> {
         self.update_services(machine).await;
+        let services = self.services(machine);
+        (services.get(fault.service.as_deref())).ok_or("the lab has not found its server")?;
         let process = self.traceable(fault, machine);
         let process = process.ok_or("the topology does not allow tracing its server")?;
         let trace = self.run.machine(machine).trace(&process, from, target);
