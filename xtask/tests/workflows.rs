@@ -39,7 +39,7 @@ const CHECKS: [&str; 12] = [
     "sh xtask/tests/nix/check-scripts.sh scenarios/simple-network/test.py scenarios/vm-cluster/test.py",
     "mypy --strict --cache-dir=/dev/null packaging lab/mvm-script/tests/public.py cli/mvm-ci-core/templates/workload",
     "mypy --strict --cache-dir=/dev/null --ignore-missing-imports cli/mvm-ci-core/templates/assertions lab/mvm-workload-core/src/commands/catalog.py",
-    "for client in scenarios/*/client.py xtask/bugs/client.py; do mypy --strict --cache-dir=/dev/null $client || exit; done",
+    "for client in scenarios/*/client.py xtask/bugs/client.py cli/mvm-ci-core/templates/model lab/mvm-workload-core/src/models/custom/host.py; do mypy --strict --cache-dir=/dev/null $client || exit; done",
     "cd lab/mvm-script/python && mypy --strict --cache-dir=/dev/null --follow-imports=silent mvm_ci mvm_ci_pytest mvm_ci_driver/bisection.py mvm_ci_driver/lab.py mvm_ci_driver/timeline.py mvm_ci_driver/travel.py mvm_ci_driver/faults.py mvm_ci_driver/preparation.py mvm_ci_driver/simulation.py mvm_ci_driver/workload.py",
 ];
 

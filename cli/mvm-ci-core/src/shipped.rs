@@ -39,6 +39,12 @@ pub(crate) const WORKLOAD: EmbeddedTest = shipped!(
     ["topology.toml", "server.py", "client.py"],
     "a small replicated register and its client, both in Python"
 );
+pub(crate) const MODEL: EmbeddedTest = shipped!(
+    "../templates",
+    "model",
+    ["topology.toml", "model.py", "client.py"],
+    "a model of seat bookings, and a client that books them in PostgreSQL"
+);
 pub(crate) const ASSERTIONS: EmbeddedTest = shipped!(
     "../templates",
     "assertions",

@@ -7,11 +7,15 @@ use std::{
 };
 
 use mvm_check_core::{
-    checkers::{self, DataModel, Level, Limits, Settings},
+    checkers::{
+        self, DataModel, Level, Limits, Settings,
+        custom::{doubt_lenient_checker, read_options},
+    },
     operations::{self, FailedCas, Keys, ReadOptions},
 };
 use mvm_text::{duration, quoted};
 use mvm_verdict::{Code, Evidence};
+use mvm_workload_core::models::settings_of;
 use serde_json::Value as Json;
 
 use crate::{
@@ -51,12 +55,13 @@ struct CheckOptions {
 }
 
 impl Checker {
-    /// Creates a checker for a model of `--model`, such as `register` or `list-append`.
+    /// Creates a checker for a model of `--model`, such as `register` or `list-append`. A path
+    /// that ends in `.py` is a model of your own, which this call loads.
     pub fn new(model: &str) -> Self {
-        let settings = Settings::named(model).map_err(Error::unknown);
+        let settings = settings_of(model).map_err(Error::unknown);
         Self(settings.map(|settings| CheckOptions {
+            reading: read_options(&settings, ReadOptions::default()),
             settings,
-            reading: ReadOptions::default(),
             timeout: CHECK_TIMEOUT,
         }))
     }
@@ -113,8 +118,10 @@ impl Checker {
         options.settings.has_ended = cut_off.is_none();
         let start = Instant::now();
         let time_left = || options.timeout.saturating_sub(start.elapsed());
-        let mut analysis = checkers::analyze(&history, &options.settings, &Limits::new(&time_left))
+        let limits = Limits::new(&time_left);
+        let mut analysis = checkers::analyze(&history, &options.settings, &limits)
             .map_err(|error| Error::unknown(format!("could not check the history: {error}")))?;
+        doubt_lenient_checker(&mut analysis, &history, &options.settings, &limits);
         if let Some(cut_off) = cut_off {
             analysis.doubt_end(cut_off);
         }

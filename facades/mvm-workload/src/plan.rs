@@ -193,6 +193,7 @@ impl Plan {
             | SpecError::Servers(_)
             | SpecError::Commands(_)
             | SpecError::Faults(_)
+            | SpecError::Model(_)
             | SpecError::PreloadSize(_)
             | SpecError::Records(_) => {
                 return Ok(Err(error));

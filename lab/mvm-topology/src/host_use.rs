@@ -39,6 +39,8 @@ pub enum HostAccess {
     ImageBuild,
     /// A client that is not built in.
     ClientProgram,
+    /// A user's model or checker, which runs on the host in deterministic runs too.
+    Model,
     /// The host's network.
     Gateway,
     /// The internet, and the addresses of `network_allow`.
@@ -53,6 +55,7 @@ impl fmt::Display for HostAccess {
             HostAccess::Build => "a build on the host",
             HostAccess::ImageBuild => "a build of a container image",
             HostAccess::ClientProgram => "a client program",
+            HostAccess::Model => "a model on the host",
             HostAccess::Gateway => "the host's network",
             HostAccess::PublicNetwork => "the public network",
             HostAccess::PublishedPort => "a port of the host",
@@ -159,6 +162,8 @@ impl Visitor<'_> {
         let ClientSection {
             client,
             folder,
+            model,
+            checker,
             kind: _,
             port: _,
             ports: _,
@@ -173,6 +178,7 @@ impl Visitor<'_> {
         } = section;
         let is_built_in = matches!(client, ClientPlan::BuiltIn(_));
         self.note(HostAccess::ClientProgram, !is_built_in);
+        self.note(HostAccess::Model, model.is_some() || !checker.is_empty());
         (self.visit)(PathRole::ClientDirectory, folder);
     }
 

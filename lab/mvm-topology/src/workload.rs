@@ -2,29 +2,12 @@
 
 use std::{fmt, ops::RangeInclusive, path::PathBuf, time::Duration};
 
-use mvm_check_core::checkers::{DataModel, Level};
+use mvm_check_core::checkers::{DataModel, Level, MODEL_NAMES, MODELS};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::{exits::Exits, log_pattern::LogPattern, machine::MachineConfig};
 
-/// The models that workloads have, in the order of [`WorkloadSection::KIND_NAMES`].
-const KINDS: [DataModel; 14] = [
-    DataModel::Register,
-    DataModel::Set,
-    DataModel::Append,
-    DataModel::Bank,
-    DataModel::Queue,
-    DataModel::Lock,
-    DataModel::Counter,
-    DataModel::RwRegister,
-    DataModel::Kv,
-    DataModel::FifoQueue,
-    DataModel::Mutex,
-    DataModel::UniqueIds,
-    DataModel::Stream,
-    DataModel::IncreasingIds,
-];
 pub(crate) const CLIENTS: RangeInclusive<u16> = 1..=100;
 
 const CLIENTS_DEFAULT: u16 = 10;
@@ -122,6 +105,12 @@ pub struct ClientSection {
     /// The workload to run.
     #[serde(deserialize_with = "model")]
     pub kind: DataModel,
+    /// The file of a custom workload's model, relative to `folder`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<PathBuf>,
+    /// The program that checks its history instead, with its arguments.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checker: Vec<String>,
     /// The client that performs the operations.
     pub client: ClientPlan,
     /// The port of the machines that clients use.
@@ -147,6 +136,36 @@ pub struct ClientSection {
     pub preload: Option<Preload>,
     /// The topology's folder, in which programs are started.
     pub folder: PathBuf,
+}
+
+impl ClientSection {
+    /// Chooses the workload. A built-in one replaces the user's model and checker.
+    ///
+    /// # Errors
+    ///
+    /// For a custom workload without a model.
+    pub fn set_kind(&mut self, kind: DataModel) -> Result<(), String> {
+        self.kind = kind;
+        if kind != DataModel::Custom {
+            (self.model, self.checker) = (None, Vec::new());
+        } else if self.model.is_none() {
+            return Err(format!(
+                "the kind {kind} needs model = \"FILE.py\" in [workload]"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the words that may name files of the host: those of the client's program, the
+    /// model and the checker.
+    pub fn host_words(&self) -> Vec<String> {
+        let program = match &self.client {
+            ClientPlan::Program(words) => &words[..],
+            ClientPlan::BuiltIn(_) => &[],
+        };
+        let model = self.model.iter().map(|path| path.display().to_string());
+        (program.iter().chain(&self.checker).cloned().chain(model)).collect()
+    }
 }
 
 fn model<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataModel, D::Error> {
@@ -209,27 +228,18 @@ impl WorkloadSection {
     ];
 
     /// The names of the workloads in files and flags.
-    pub const KIND_NAMES: &'static [&'static str] = &[
-        "register",
-        "set",
-        "append",
-        "bank",
-        "queue",
-        "lock",
-        "counter",
-        "rw-register",
-        "kv",
-        "fifo-queue",
-        "mutex",
-        "unique-ids",
-        "stream",
-        "increasing-ids",
-        COMMANDS,
-    ];
+    pub const KIND_NAMES: &'static [&'static str] = &{
+        let mut names = [COMMANDS; MODEL_NAMES.len() + 1];
+        names
+            .split_at_mut(MODEL_NAMES.len())
+            .0
+            .copy_from_slice(MODEL_NAMES);
+        names
+    };
 
     /// Returns the workload with this name.
     pub fn kind_named(name: &str) -> Option<WorkloadKind> {
-        let models = KINDS.into_iter().map(WorkloadKind::Model);
+        let models = MODELS.iter().copied().map(WorkloadKind::Model);
         models
             .chain([WorkloadKind::Commands])
             .find(|kind| kind.to_string() == name)
@@ -274,21 +284,12 @@ impl WorkloadSection {
 
 #[cfg(test)]
 mod tests {
-    use mvm_check_core::checkers::Settings;
     use mvm_text::listed;
 
     use super::*;
 
     #[test]
-    fn each_kind_has_its_name() {
-        let names = KINDS.map(|model| model.to_string());
-        assert_eq!(names, WorkloadSection::KIND_NAMES[..KINDS.len()]);
-    }
-
-    #[test]
-    fn workloads_have_every_model_and_level_of_the_checker() {
-        let error = Settings::named("").unwrap_err().to_string();
-        assert_eq!(error.split(", ").count(), KINDS.len(), "{error}");
+    fn workloads_have_every_level_of_the_checker() {
         let error = Level::named("").unwrap_err().to_string();
         assert!(error.ends_with(&listed(WorkloadSection::LEVELS)), "{error}");
     }

@@ -44,6 +44,9 @@ codes! {
     ClientError "client-error" Unknown [Fixed, ExcusesAll]
         "A client broke the protocol, or the history cannot be trusted for another reason."
         "Fix the client as the message says."
+    ModelDisagrees "model-disagrees" Unknown [Fixed, ExcusesAll]
+        "One client, alone and before any fault, got a result that your model or checker rejects."
+        "Compare the two results, and fix the model, the client or the system."
     OutOfMemory "out-of-memory" Unknown [RemarkInScripts, ExcusesLater]
         "A machine or a process ran out of memory, without a fault that took it away."
         "Raise `memory_mib`. Deny it to test for leaks."

@@ -12,19 +12,20 @@ use std::{
 };
 
 use mvm_check_core::{
-    checkers::{
-        Analysis, DataModel, Level, Limits, Online, Settings, Validity, analyze, function_name,
-    },
+    checkers::{Analysis, Level, Limits, Online, Settings, Validity, analyze},
     operations::{
-        Builder, Event, Function, History, HistoryLimits, Kind, PairError, Value, event_line,
-        mark_final_reads, rename_operations,
+        Builder, Event, Function, History, HistoryLimits, Kind, PairError, Value, mark_final_reads,
+        push_named,
     },
 };
 use mvm_topology::Reads;
 use mvm_verdict::Evidence;
 
 use self::results::ResultValidator;
-use crate::lost_writes::{self, durability::Durability};
+use crate::{
+    lost_writes::{self, durability::Durability},
+    models::Model,
+};
 
 /// The work limit of one online check of a key; about 50 ms.
 const WORK_MAX: u64 = 50_000;
@@ -36,42 +37,23 @@ const VALUE_COPIES: usize = 3;
 /// Checks that only add hints and remarks get the time limit of the verdict divided by this.
 const ADVICE_DIVISOR: u32 = 24;
 
-/// Returns the level that a workload is checked for, if its kind has this `consistency`.
-pub(crate) fn level(kind: DataModel, consistency: Level) -> Option<Level> {
-    match (kind, consistency) {
-        // A counter has no transactions, so these levels only allow stale reads.
-        (
-            DataModel::Counter,
-            Level::Serializable | Level::SnapshotIsolation | Level::ReadCommitted,
-        ) => Some(Level::Eventual),
-        _ => kind.levels().contains(&consistency).then_some(consistency),
-    }
-}
-
-/// Returns how the history of a workload is checked.
-pub(crate) fn run_settings(kind: DataModel, level: Level, at_least_once: bool) -> Settings {
-    let mut settings = Settings::new(kind);
-    settings.level = level;
-    settings.at_least_once = at_least_once;
-    settings.initial = match kind {
-        DataModel::Register => Some(Value::Nil),
-        DataModel::Counter => Some(Value::Int(0)),
-        _ => None,
-    };
-    settings
-}
+/// An event with its `f`.
+type NamedEvent = (Event, &'static str);
 
 /// Collects the events of a run and checks them.
 pub struct HistoryChecker {
+    model: Arc<Model>,
     settings: Settings,
     results: ResultValidator,
     /// For kinds that can be checked key by key.
     online: Option<Online>,
+    /// Whether the history is checked in rounds instead.
+    has_rounds: bool,
     /// The events up to the last round, which shares them: clients would wait while a long history
     /// is copied.
-    shared: Vec<Arc<Vec<Event>>>,
+    shared: Vec<Arc<Vec<NamedEvent>>>,
     /// The events since.
-    new: Vec<Event>,
+    new: Vec<NamedEvent>,
     count: u64,
     /// The value of `count` at the last round.
     checked: u64,
@@ -96,10 +78,17 @@ pub struct HistoryVerdict {
 impl HistoryChecker {
     /// Creates a checker with an empty history.
     pub fn new(settings: Settings) -> HistoryChecker {
+        HistoryChecker::of(Model::of(settings.model), settings)
+    }
+
+    pub(crate) fn of(model: Arc<Model>, settings: Settings) -> HistoryChecker {
+        let online = Online::new(settings.model, WORK_MAX).ok();
+        let is_sequential = settings.level == Level::Sequential;
         HistoryChecker {
-            online: Online::new(settings.model, WORK_MAX)
-                .ok()
-                .filter(|_| settings.level != Level::Sequential),
+            // Without real time, a write that is still to come may explain any read of a register.
+            has_rounds: online.is_none(),
+            online: online.filter(|_| !is_sequential),
+            model,
             settings,
             results: ResultValidator::default(),
             shared: Vec::new(),
@@ -117,7 +106,13 @@ impl HistoryChecker {
     ///
     /// With a message, if the event does not fit the model or has a value of the wrong type.
     pub fn push(&mut self, event: Event) -> Result<(), String> {
-        self.results.validate(self.settings.model, &event)?;
+        let name = self.model.verb(event.function).name;
+        self.push_named(event, name)
+    }
+
+    /// Like [`HistoryChecker::push`], for a model that may have several operations with a function.
+    pub(crate) fn push_named(&mut self, event: Event, name: &'static str) -> Result<(), String> {
+        self.results.validate(&self.model, &event)?;
         if let Some(online) = &mut self.online {
             online
                 .push(event.clone())
@@ -130,39 +125,22 @@ impl HistoryChecker {
         self.bytes += VALUE_COPIES * event.value.heap_bytes()
             + event.error.as_ref().map_or(0, Value::heap_bytes);
         if event.kind == Kind::Invoke {
-            self.bytes += operation_bytes(self.settings.model);
+            self.bytes += self.model.operation_bytes;
         }
-        self.new.push(event);
+        self.new.push((event, name));
         self.count += 1;
         Ok(())
     }
 
-    /// Returns the `f` that clients and the history have for a function.
-    pub(crate) const fn name_of(&self, function: Function) -> &'static str {
-        function_name(self.settings.model, function)
-    }
-
-    /// Returns an event as a line of the history's file.
-    pub(crate) fn line(&self, event: &Event) -> String {
-        event_line(event, self.name_of(event.function))
-    }
-
     /// Like [`is_change`], but knows that generating an id changes the system.
     pub(crate) fn is_change(&self, event: &Event) -> bool {
-        matches!(
-            self.settings.model,
-            DataModel::UniqueIds | DataModel::IncreasingIds
-        ) || is_change(event)
+        self.model.reads_change || is_change(event)
     }
 
     /// Returns whether a process must stand for one session, because the order of its operations
     /// counts for the verdict or for the weakest violated level.
     pub(crate) fn has_sessions(&self) -> bool {
-        use DataModel::{Append, IncreasingIds, Kv, Register, RwRegister, Stream};
-        matches!(
-            self.settings.model,
-            Register | Kv | Append | RwRegister | Stream | IncreasingIds
-        ) && self.settings.level != Level::Linearizable
+        self.model.has_sessions && self.settings.level != Level::Linearizable
     }
 
     /// Returns the number of events.
@@ -183,7 +161,7 @@ impl HistoryChecker {
     /// The events so far.
     pub fn events(&self) -> impl Iterator<Item = &Event> {
         let shared = self.shared.iter().flat_map(|events| events.iter());
-        shared.chain(&self.new)
+        shared.chain(&self.new).map(|(event, _)| event)
     }
 
     /// Returns whether a violation has been found.
@@ -200,16 +178,13 @@ impl HistoryChecker {
 
     /// Returns whether reads may be stale until the system has converged.
     pub(crate) fn allows_late_reads(&self) -> bool {
-        allows_late_reads(&self.settings)
+        self.model.allows_late_reads(self.settings.level)
     }
 
     /// Returns a snapshot for the next round; `None` if a check could find nothing new.
     pub fn round_snapshot(&mut self) -> Option<HistorySnapshot> {
-        // Without real time, a write that is still to come may explain any read of a register.
-        let is_premature = self.settings.level == Level::Sequential
-            && matches!(self.settings.model, DataModel::Register | DataModel::Kv);
         let is_checked = std::mem::replace(&mut self.checked, self.count) == self.count;
-        if is_premature || self.online.is_some() || self.has_violation() || is_checked {
+        if !self.has_rounds || self.has_violation() || is_checked {
             return None;
         }
         Some(self.snapshot(false))
@@ -256,6 +231,7 @@ impl HistoryChecker {
         let mut settings = self.settings.clone();
         settings.has_ended = has_ended;
         HistorySnapshot {
+            model: self.model.clone(),
             settings,
             events: self.shared.clone(),
             violation: self.violation.clone(),
@@ -265,8 +241,9 @@ impl HistoryChecker {
 
 /// A snapshot of a history, which can be checked on another thread.
 pub struct HistorySnapshot {
+    model: Arc<Model>,
     settings: Settings,
-    events: Vec<Arc<Vec<Event>>>,
+    events: Vec<Arc<Vec<NamedEvent>>>,
     violation: Option<HistoryVerdict>,
 }
 
@@ -355,20 +332,35 @@ impl HistorySnapshot {
         self.check_and_advise(allowed, finals_from, None)
     }
 
+    /// Returns the history and its settings, for checks of the checker itself.
+    pub(crate) fn into_parts(self) -> Result<(History, Settings), PairError> {
+        Ok((history(self.events, u64::MAX)?, self.settings))
+    }
+
     /// See [`lost_writes::suspects::find`].
     pub(crate) fn suspects(self, before: u64) -> Vec<(u64, Value)> {
-        let history = history(self.settings.model, self.events, u64::MAX).unwrap_or_default();
-        lost_writes::suspects::find(&self.settings, history.operations(), before)
+        let history = history(self.events, u64::MAX).unwrap_or_default();
+        lost_writes::suspects::find(
+            self.model.contents,
+            &self.settings,
+            history.operations(),
+            before,
+        )
     }
 
     /// Returns what the final reads lack, if further ones could change the verdict.
     pub(crate) fn unconverged(self, allowed: Duration, finals_from: u64) -> Option<Durability> {
-        if allows_late_reads(&self.settings) {
+        if self.model.allows_late_reads(self.settings.level) {
             let checked = self.check(allowed, finals_from);
             return (checked.verdict.validity != Validity::Valid).then_some(checked.durability);
         }
-        let history = history(self.settings.model, self.events.clone(), u64::MAX).ok()?;
-        let durability = Durability::of(&self.settings, history.operations(), finals_from);
+        let history = history(self.events.clone(), u64::MAX).ok()?;
+        let durability = Durability::of(
+            self.model.contents,
+            &self.settings,
+            history.operations(),
+            finals_from,
+        );
         drop(history);
         let is_over =
             durability.is_complete() || self.verdict(allowed).validity == Validity::Invalid;
@@ -386,12 +378,12 @@ impl HistorySnapshot {
         finals_from: u64,
         advice_timeout: Option<Duration>,
     ) -> CheckResult {
-        let is_marked = self.settings.has_ended && allows_late_reads(&self.settings);
+        let is_marked =
+            self.settings.has_ended && self.model.allows_late_reads(self.settings.level);
         let marked_from = if is_marked { finals_from } else { u64::MAX };
         let begun = Instant::now();
         let left = || allowed.saturating_sub(begun.elapsed());
-        let history = history(self.settings.model, self.events, marked_from)
-            .map_err(|error| error.to_string());
+        let history = history(self.events, marked_from).map_err(|error| error.to_string());
         let analysis = history.as_ref().map_err(String::clone).and_then(|history| {
             analyze(history, &self.settings, &Limits::new(&left)).map_err(|error| error.to_string())
         });
@@ -416,11 +408,16 @@ impl HistorySnapshot {
             },
         };
         if let Some(history) = history.as_ref().ok().filter(|_| finals_from < u64::MAX) {
-            let (Settings { model, level, .. }, all) = (&self.settings, history.operations());
-            checked.durability = Durability::of(&self.settings, all, finals_from);
+            let (contents, level, all) = (
+                self.model.contents,
+                self.settings.level,
+                history.operations(),
+            );
+            checked.durability =
+                Durability::of(self.model.contents, &self.settings, all, finals_from);
             checked.lost = match (checked.verdict.validity, level) {
                 (Validity::Invalid, Level::Linearizable | Level::StrongSnapshotIsolation) => {
-                    lost_writes::count(*model, all, finals_from).max(checked.durability.absent)
+                    lost_writes::count(contents, all, finals_from).max(checked.durability.absent)
                 }
                 (Validity::Invalid, _) => checked.durability.absent,
                 (Validity::Valid | Validity::Unknown, _) => 0,
@@ -431,11 +428,17 @@ impl HistorySnapshot {
             let left = || allowed.saturating_sub(begun.elapsed());
             let (settings, limits) = (&self.settings, &Limits::new(&left));
             match checked.verdict.validity {
-                Validity::Valid | Validity::Unknown => {
-                    advice::qualify_pass(&mut checked, history, settings, finals_from, limits)
-                }
+                Validity::Valid | Validity::Unknown => advice::qualify_pass(
+                    &mut checked,
+                    self.model.contents,
+                    history,
+                    settings,
+                    finals_from,
+                    limits,
+                ),
                 Validity::Invalid => {
-                    checked.hints = advice::hints(analysis, history, settings, limits)
+                    checked.hints =
+                        advice::hints(self.model.contents, analysis, history, settings, limits)
                 }
             }
         }
@@ -443,31 +446,14 @@ impl HistorySnapshot {
     }
 }
 
-/// Returns the memory that an operation takes without its values. Transactions are also nodes of a
-/// dependency graph.
-fn operation_bytes(model: DataModel) -> usize {
-    let has_graph = matches!(model, DataModel::Append | DataModel::RwRegister);
-    if has_graph { 2048 } else { 1024 }
-}
-
-fn allows_late_reads(settings: &Settings) -> bool {
-    matches!(settings.model, DataModel::Set | DataModel::Counter)
-        && settings.level != Level::Linearizable
-}
-
-fn history(
-    model: DataModel,
-    events: Vec<Arc<Vec<Event>>>,
-    finals_from: u64,
-) -> Result<History, PairError> {
+fn history(events: Vec<Arc<Vec<NamedEvent>>>, finals_from: u64) -> Result<History, PairError> {
     let mut builder = Builder::new(HistoryLimits::default());
     for events in events {
         // The events of the last snapshot are not shared, so they are not copied.
-        for event in Arc::unwrap_or_clone(events) {
-            builder.push(event)?;
+        for (event, name) in Arc::unwrap_or_clone(events) {
+            push_named(&mut builder, event, name)?;
         }
     }
-    rename_operations(&mut builder, |function| function_name(model, function));
     mark_final_reads(&mut builder, finals_from);
     Ok(builder.finish())
 }
@@ -483,7 +469,7 @@ impl HistoryVerdict {
         }
     }
 
-    fn of(analysis: &Analysis) -> HistoryVerdict {
+    pub(crate) fn of(analysis: &Analysis) -> HistoryVerdict {
         let validity = analysis.validity();
         HistoryVerdict {
             validity,

@@ -9,6 +9,8 @@
 //!           └── nemesis: the schedule, on the lab
 //! ```
 //!
+//! [`models`] has a descriptor for each model, and runs those of users.
+//!
 //! The core decides and does no I/O: [`generator`] (operations), `faults` (schedules), [`checker`]
 //! and `lost_writes` (checks of the history), [`coverage`] and [`totals`] (counts), `hunt` (many
 //! runs) and [`shrink`] (the smallest schedule that still fails). The rim is in `run`, `pool`,
@@ -24,9 +26,9 @@ pub mod checker;
 pub mod clients;
 pub mod coverage;
 pub mod faults;
-pub mod generator;
 pub mod hunt;
 pub mod load;
+pub mod models;
 pub mod record;
 pub mod shrink;
 pub mod spec;
@@ -52,6 +54,7 @@ mod simulation_tests;
 mod stream;
 
 pub use self::{
+    models::generator,
     run::{run, scenario, try_client},
     scripted::ScriptWorkload,
 };

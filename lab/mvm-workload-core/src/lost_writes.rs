@@ -7,12 +7,9 @@ pub(crate) mod suspects;
 
 use std::collections::{HashMap, HashSet};
 
-use mvm_check_core::{
-    checkers::DataModel,
-    operations::{Function, Operation, Outcome, Value},
-};
+use mvm_check_core::operations::{Function, Operation, Outcome, Value};
 
-use crate::generator::PART_END;
+use crate::models::{Contents, registers::PART_END};
 
 /// One value that an operation writes to a key, or reads from it.
 struct Access<'h> {
@@ -29,7 +26,7 @@ impl Access<'_> {
 
 /// Returns the count for the models in which operations replace or remove data. Operations from the
 /// event `finals_from` on are final reads; keys without one count nothing.
-pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64) -> u64 {
+pub(crate) fn count(contents: Contents, operations: &[Operation], finals_from: u64) -> u64 {
     let reads = final_reads(operations, finals_from);
     let finals: HashMap<&Value, &Value> = reads.map(|read| (read.key, read.value)).collect();
     let writes = Vec::from_iter(operations.iter().flat_map(writes));
@@ -37,9 +34,9 @@ pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64
         .iter()
         .filter(|write| write.operation.outcome == Outcome::Ok);
     let checked = acknowledged.filter(|write| finals.contains_key(write.key));
-    let lost = match model {
+    let lost = match contents {
         // A write is lost if it began after the write of the final value had completed.
-        DataModel::Register | DataModel::RwRegister => {
+        Contents::Value => {
             let last = writes
                 .iter()
                 .filter(|write| finals.get(write.key) == Some(&write.value));
@@ -52,7 +49,7 @@ pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64
             checked.filter(is_lost).count()
         }
         // The same, where the last put is the first part of the final string.
-        DataModel::Kv => {
+        Contents::String => {
             let parts = |key: &Value| {
                 let text = finals.get(key).and_then(|text| text.as_text());
                 text.unwrap_or_default().split_inclusive(PART_END)
@@ -68,7 +65,7 @@ pub(crate) fn count(model: DataModel, operations: &[Operation], finals_from: u64
                 .filter(|write| puts.get(write.key).is_none_or(|put| write.follows(put)))
                 .count()
         }
-        DataModel::Queue | DataModel::FifoQueue => lost_elements(operations),
+        Contents::Queue => lost_elements(operations),
         _ => 0,
     };
     lost as u64
@@ -159,6 +156,7 @@ fn parts<'h>(operation: &'h Operation, transaction: &'h Value, reads: bool) -> V
 
 #[cfg(test)]
 mod tests {
+    use mvm_check_core::checkers::DataModel;
     use serde_json::json;
 
     use super::*;
@@ -189,8 +187,9 @@ mod tests {
         let finals_from = 2 * (operations.len() as u64 - 1);
         let all = Vec::from_iter(numbered);
         let settings = crate::checker::tests::settings(model);
-        let absent = durability::Durability::of(&settings, &all, finals_from).absent;
-        assert_eq!(count(model, &all, finals_from).max(absent), expected);
+        let contents = crate::models::Model::of(model).contents;
+        let absent = durability::Durability::of(contents, &settings, &all, finals_from).absent;
+        assert_eq!(count(contents, &all, finals_from).max(absent), expected);
     }
 
     #[test]

@@ -33,6 +33,9 @@ pub(crate) const STEP: &str = "step";
 pub(crate) const STORE: &str = "store";
 /// Reads a record, if possible from the copy of the client's own server.
 pub(crate) const FETCH: &str = "fetch";
+/// The names that the operations of a user's model cannot have.
+pub(crate) const CONTROL_OPERATIONS: [&str; 8] =
+    [OPEN, SETUP, READY, LEADER, FAULTS, STEP, STORE, FETCH];
 /// The error of a client that does not know an operation.
 pub(crate) const UNSUPPORTED: &str = "unsupported";
 /// The beginning of the error of a client whose credentials were refused.

@@ -20,11 +20,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    checker::run_settings,
     coverage::Coverage,
     faults::{Action, FaultLayer, PlannedFault, Target},
     generator::Mix,
     load::Dequeues,
+    models::Model,
     spec::{Request, Source, Spec},
     totals::RunTotals,
 };
@@ -312,7 +312,7 @@ impl Record {
     /// Returns how the run checked its history, if the record has that.
     pub fn settings(&self) -> Option<Settings> {
         let level = Level::named(self.consistency.as_deref()?).ok()?;
-        Some(run_settings(self.kind.model()?, level, self.at_least_once))
+        Some(Model::of(self.kind.model()?).settings(level, self.at_least_once))
     }
 
     /// Returns whether this run has the violation of `original`. An incident must be of the same

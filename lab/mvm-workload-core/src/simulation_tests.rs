@@ -190,7 +190,7 @@ fn simulate(model: DataModel, bug: Bug, seed: u64) -> (HistoryVerdict, u64) {
                 let invocation = match &mut last {
                     // A second holder shows only if the first takes its time.
                     None if generator.hold(client).is_some() && random.u32(0..8) > 0 => continue,
-                    None => generator.next(client),
+                    None => generator.draw(client).unwrap(),
                     Some(_) if open.iter().flatten().any(|one| !one.is_last) => continue,
                     Some(left) => match left.pop() {
                         Some(invocation) => invocation,

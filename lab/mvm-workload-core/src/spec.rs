@@ -4,7 +4,12 @@
 mod client;
 mod commands;
 
-use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use mvm_check_core::checkers::{DataModel, Level, Settings};
 use mvm_lab_core::{
@@ -27,6 +32,7 @@ use crate::{
     generator::Mix,
     hunt::Hunt,
     load::Dequeues,
+    models::Model,
 };
 
 /// Overrides of a topology's workload.
@@ -129,6 +135,9 @@ pub enum SpecError {
         /// The client's workloads.
         known: &'static [DataModel],
     },
+    /// A user's model does not work.
+    #[error("could not use the model: {0}")]
+    Model(String),
     /// The built-in client cannot store records.
     #[error("could not use preload or value_bytes: the client {} does not support store", quoted(.0))]
     Records(String),
@@ -186,6 +195,8 @@ pub struct Spec {
     pub(crate) sites: Sites,
     pub(crate) has_root_disk: bool,
     topology: Topology,
+    /// Loaded at its first use, since it may be a user's code. All episodes then have the same.
+    loaded_model: Arc<OnceLock<Result<Arc<Model>, String>>>,
 }
 
 impl Spec {
@@ -200,7 +211,18 @@ impl Spec {
 
     /// Returns the same workload with its client's response to `faults`.
     pub(crate) fn with_declared(&self, declared: serde_json::Value) -> Result<Spec, SpecError> {
-        Spec::build(&self.topology, self.request.clone(), Some(declared))
+        self.rebuild(&self.topology, Some(declared))
+    }
+
+    fn rebuild(
+        &self,
+        topology: &Topology,
+        declared: Option<serde_json::Value>,
+    ) -> Result<Spec, SpecError> {
+        Ok(Spec {
+            loaded_model: self.loaded_model.clone(),
+            ..Spec::build(topology, self.request.clone(), declared)?
+        })
     }
 
     fn build(
@@ -237,10 +259,9 @@ impl Spec {
         }
         match (&mut section.driver, request.kind) {
             (Driver::Clients(own), None | Some(WorkloadKind::Model(_))) => {
-                own.kind = request
-                    .kind
-                    .and_then(WorkloadKind::model)
-                    .unwrap_or(own.kind);
+                let kind = request.kind.and_then(WorkloadKind::model);
+                own.set_kind(kind.unwrap_or(own.kind))
+                    .map_err(SpecError::Model)?;
                 client::complete(own, &request)?;
                 client::check_preload(own, topology)?;
             }
@@ -292,6 +313,7 @@ impl Spec {
             sites,
             has_root_disk,
             topology: topology.clone(),
+            loaded_model: Arc::default(),
         })
     }
 
@@ -302,7 +324,7 @@ impl Spec {
             servers,
             ..self.section.clone()
         });
-        Spec::new(&topology, self.request.clone())
+        self.rebuild(&topology, None)
     }
 
     /// Protects the files of containers among `holders`, unless `requested` names them.
@@ -329,7 +351,9 @@ impl Spec {
 
     /// Returns how the history is checked, if the workload has one.
     pub fn settings(&self) -> Option<Settings> {
-        Some(ClientSpec::new(self.clone()).ok()?.settings())
+        let mut section = self.section.client()?.clone();
+        let (level, _) = client::complete(&mut section, &self.request).ok()?;
+        Some(Model::of(section.kind).settings(level, section.at_least_once))
     }
 
     /// Returns a schedule with `faults` in each of `rounds`. If they know no leader, the machines

@@ -113,11 +113,19 @@ impl Program {
                 target: "boot",
                 profile: "bench",
             }],
-            Subject::Check => &[Program {
-                package: "mvm-check-core",
-                target: "check",
-                profile: "bench",
-            }],
+            Subject::Check => &[
+                Program {
+                    package: "mvm-check-core",
+                    target: "check",
+                    profile: "bench",
+                },
+                // Python takes most of its time, and a release build of the lab takes long.
+                Program {
+                    package: "mvm-workload-core",
+                    target: "models",
+                    profile: "dev",
+                },
+            ],
             // A release build of the node takes a quarter of an hour, and the tests' build is what users try.
             Subject::Cluster => &[Program {
                 package: "mvm-ci",

@@ -121,9 +121,11 @@ impl Analysis {
         if self.totals[place].1 > KEPT_MAX {
             return;
         }
+        let is_custom = matches!(detail, Detail::Custom(_));
         let witness = |operation: &Operation| Witness {
             operation: operation.clone(),
             source: Source::default(),
+            is_custom,
         };
         self.anomalies.push(Anomaly {
             detail,

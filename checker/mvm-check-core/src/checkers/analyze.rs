@@ -6,8 +6,8 @@
 use mvm_text::{listed, quoted};
 
 use super::{
-    Analysis, CheckError, DataModel, Level, Limits, Settings, Validity, dispatch,
-    selection::Selection, text, vocabulary,
+    Analysis, CheckError, DataModel, Level, Limits, Settings, Validity, custom::CustomChecker,
+    dispatch, selection::Selection, text, vocabulary,
 };
 use crate::operations::{Dialect, Function, History, Operation, Outcome, Source, Value};
 
@@ -97,7 +97,9 @@ pub fn analyze(
             "no operation succeeded, so the history proves nothing",
         );
     }
-    analysis.question = Some((model, level));
+    // The level that a program checks is not known.
+    let is_program = matches!(settings.custom, Some(CustomChecker::Program(_)));
+    analysis.question = (!is_program).then_some((model, level));
     Ok(analysis)
 }
 

@@ -1,8 +1,8 @@
 //! Runs the checker of a model on a history that has only operations of that model.
 
-use super::anomalies::{Anomaly, Witness};
+use super::anomalies::{Anomaly, Detail, Witness};
 use super::{
-    Analysis, CheckError, DataModel, Limits, Settings, collections, locks, registers, sums,
+    Analysis, CheckError, DataModel, Limits, Settings, collections, custom, locks, registers, sums,
     transactions,
 };
 use crate::operations::{Function, History, Operation};
@@ -23,6 +23,7 @@ pub(super) fn run(
         DataModel::Stream => collections::stream::check(history, settings, limits),
         DataModel::Lock | DataModel::Mutex => locks::check(history, settings, limits),
         DataModel::Bank | DataModel::Counter => sums::check(history, settings, limits),
+        DataModel::Custom => Ok(custom::check(history, settings, limits)),
     }?;
     locate(&mut analysis.anomalies, history);
     Ok(analysis)
@@ -75,6 +76,7 @@ fn context(anomaly: &Anomaly, history: &History) -> Vec<Witness> {
     near.map(|(operation, source)| Witness {
         operation: operation.clone(),
         source: source.clone(),
+        is_custom: matches!(anomaly.detail, Detail::Custom(_)),
     })
     .collect()
 }

@@ -61,7 +61,9 @@ fn finding(anomaly: &Anomaly) -> Json {
 }
 
 fn operation(witness: &Witness, label: Option<String>) -> Json {
-    let Witness { operation, source } = witness;
+    let Witness {
+        operation, source, ..
+    } = witness;
     let event = |order: u32, position: &Position| json!({ "order": order, "index": position.index, "line": position.line, "time": position.time });
     let mut object = json!({
         "process": source.process.as_deref().map_or(json!(operation.process), |name| json!(name)),

@@ -45,6 +45,7 @@ mod selection;
 
 // The checkers.
 mod collections;
+pub mod custom;
 mod hashing;
 mod locks;
 mod registers;
@@ -71,8 +72,8 @@ pub use self::{
     names::NameError,
     recheck::{doubt_detected_level, weakest_violated_level, wrong_fail_hint},
     registers::{Online, OnlineError},
-    settings::{DataModel, Level, Settings},
+    settings::{DataModel, Level, MODEL_NAMES, MODELS, Settings},
     text::Paragraph,
     verdict::{Doubt, Validity},
-    vocabulary::{function_name, operation_names},
+    vocabulary::operation_names,
 };

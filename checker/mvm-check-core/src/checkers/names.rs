@@ -62,23 +62,25 @@ const LEVELS: [(&str, Level); 2] = [
 #[non_exhaustive]
 pub enum NameError {
     /// Of a model.
-    #[error("{} is not a model; the models are {}", quoted(.0), listed(DataModel::ALL))]
+    #[error("{} is not a model; the models are {}", quoted(.0), listed(built_in()))]
     Model(String),
     /// Of a level.
     #[error(
         "{} is not a consistency level; from the strongest to the weakest, they are strict-serializable or {}",
         quoted(.0),
-        listed(Level::ALL)
+        listed(Level::NAMES)
     )]
     Level(String),
+}
+
+fn built_in() -> impl Iterator<Item = &'static DataModel> {
+    DataModel::ALL.iter().filter(|it| **it != DataModel::Custom)
 }
 
 impl Settings {
     /// The settings that a model's name stands for. The name of another tool's checker brings that checker's level along.
     pub fn named(name: &str) -> Result<Settings, NameError> {
-        let own = DataModel::ALL
-            .iter()
-            .find(|model| model.to_string() == name);
+        let own = built_in().find(|model| model.to_string() == name);
         let other = MODELS.iter().find(|(alias, ..)| *alias == name);
         match (own, other) {
             (Some(model), _) => Ok(Settings::new(*model)),

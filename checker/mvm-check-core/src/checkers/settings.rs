@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::custom::CustomChecker;
 use crate::operations::Value;
 
 /// What is checked.
@@ -33,6 +34,8 @@ pub struct Settings {
     pub has_ended: bool,
     /// Whether a queue or a stream is valid only if Jepsen's checker would accept it too.
     pub(super) follows_jepsen: bool,
+    /// The checker of [`DataModel::Custom`].
+    pub(super) custom: Option<CustomChecker>,
 }
 
 impl Settings {
@@ -50,6 +53,7 @@ impl Settings {
             skipped: Vec::new(),
             has_ended: true,
             follows_jepsen: false,
+            custom: None,
         }
     }
 }
@@ -72,6 +76,7 @@ macro_rules! named {
 
         impl $enum {
             pub(super) const ALL: &'static [$enum] = &[$($enum::$variant,)*];
+            pub(super) const NAMES: &'static [&'static str] = &[$($name,)*];
         }
 
         impl fmt::Display for $enum {
@@ -113,8 +118,16 @@ named! {
         Stream = "stream",
         /// A generator of integers that only increase: timestamp oracles and sequencers
         IncreasingIds = "increasing-ids",
+        /// Your own operations, from a model in Python
+        #[cfg_attr(feature = "clap", value(hide = true))]
+        Custom = "custom",
     }
 }
+
+/// All models.
+pub const MODELS: &[DataModel] = DataModel::ALL;
+/// Their names.
+pub const MODEL_NAMES: &[&str] = DataModel::NAMES;
 
 named! {
     /// A consistency level. No level is stronger than one that comes before it.
@@ -183,7 +196,8 @@ impl DataModel {
             | DataModel::FifoQueue
             | DataModel::Lock
             | DataModel::Mutex
-            | DataModel::UniqueIds => &[Level::Linearizable],
+            | DataModel::UniqueIds
+            | DataModel::Custom => &[Level::Linearizable],
         }
     }
 }

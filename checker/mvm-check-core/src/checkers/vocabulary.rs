@@ -20,21 +20,12 @@ pub fn operation_names(history: &History) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Returns the `f` that stands for a function in a history of this model.
-pub const fn function_name(model: DataModel, function: Function) -> &'static str {
-    match (model, function) {
-        (DataModel::UniqueIds | DataModel::IncreasingIds, Function::Read) => "generate",
-        (DataModel::Stream, Function::Append) => "send",
-        (DataModel::Stream, Function::Read) => "poll",
-        _ => function.as_str(),
-    }
-}
-
 impl DataModel {
     /// What an operation is in this model, if it is anything.
     pub(super) fn function(self, operation: &Operation, source: &Source) -> Option<Function> {
         use DataModel as Model;
         Some(match (self, name(operation, source)) {
+            (Model::Custom, _) => operation.function,
             (
                 Model::Register | Model::Set | Model::Bank | Model::Counter,
                 "read" | "final-read" | "strong-read",
@@ -96,6 +87,7 @@ impl DataModel {
             | DataModel::Mutex
             | DataModel::UniqueIds
             | DataModel::IncreasingIds => true,
+            DataModel::Custom => false,
         }
     }
 }

@@ -82,7 +82,8 @@ pub struct Builder {
     sources: Vec<Source>,
     /// The place of the open operation of each process.
     open: BTreeMap<u64, usize>,
-    nodes: Names,
+    /// Of nodes and operations.
+    names: Names,
     errors: ErrorTexts,
     events: u32,
     bytes: usize,
@@ -100,13 +101,20 @@ impl Builder {
 
     /// Adds the next event. The pairs of its maps are sorted, so that maps are compared by content.
     pub fn push(&mut self, event: Event) -> Result<(), PairError> {
-        let node = event.node.map(|node| self.nodes.share(node.as_bytes()).1);
+        self.push_as(event, None)
+    }
+
+    fn push_as(&mut self, event: Event, name: Option<Name>) -> Result<(), PairError> {
+        let node = event.node.map(|node| self.names.share(node.as_bytes()).1);
         let error = (event.error.as_ref()).and_then(|error| self.errors.share_value(error));
         self.add(Record {
             process: event.process,
             process_name: None,
             kind: event.kind,
-            call: Call::known(event.function),
+            call: Call {
+                function: event.function,
+                name,
+            },
             key: event.key.map(Value::canonical),
             value: event.value.canonical(),
             node,
@@ -306,13 +314,9 @@ pub fn mark_final_reads(builder: &mut Builder, from: u64) {
     }
 }
 
-/// Gives each operation the `f` that `name_of` returns, which need not be that of a [`Function`].
-pub fn rename_operations(builder: &mut Builder, name_of: impl Fn(Function) -> &'static str) {
-    let mut names = Names::default();
-    for (operation, source) in builder.operations.iter().zip(&mut builder.sources) {
-        let name = name_of(operation.function);
-        if name != operation.function.as_str() {
-            source.function = Some(names.share(name.as_bytes()).1);
-        }
-    }
+/// Like [`Builder::push`], with an `f` that need not be that of a [`Function`]. The value of such
+/// an event is never taken for a key and a value.
+pub fn push_named(builder: &mut Builder, event: Event, name: &str) -> Result<(), PairError> {
+    let name = builder.names.share(name.as_bytes()).1;
+    builder.push_as(event, Some(name))
 }

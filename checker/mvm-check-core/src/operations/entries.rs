@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::{
-    Builder, Dialect, FailedCas, Function, History, Kind, PairError, Position, ReadError,
+    Builder, Dialect, FailedCas, Function, History, Keys, Kind, PairError, Position, ReadError,
     ReadOptions, Value, atom,
     builder::{Call, Record},
     clock::{Time, Times},
@@ -170,10 +170,16 @@ impl Entries {
         // A completion may fill in the pair of a key and a value, or only the value.
         completions::adopt_values(&mut history)?;
         if !has_key_fields {
-            keys::choose(&mut history, self.options.keys)?;
+            let is_single = self.options.is_verbatim && dialect == Dialect::Own;
+            keys::choose(
+                &mut history,
+                self.options.keys.or(is_single.then_some(Keys::Single)),
+            )?;
             completions::adopt_values(&mut history)?;
         }
-        (history.operations.iter_mut()).for_each(completions::repeat_writes);
+        if !self.options.is_verbatim {
+            (history.operations.iter_mut()).for_each(completions::repeat_writes);
+        }
         Ok(history)
     }
 
@@ -201,7 +207,7 @@ impl Entries {
             None if keys::is_transaction_with_any_key(&value) => Call::TXN,
             None => return Err("it has no f, and its value is not a transaction".to_owned()),
         };
-        if call.as_str() == Function::Txn.as_str() {
+        if call.as_str() == Function::Txn.as_str() && !self.options.is_verbatim {
             keys::pad_reads(&mut value);
         }
         let is_final = entry.is_final || matches!(call.as_str(), "final-read" | "strong-read");

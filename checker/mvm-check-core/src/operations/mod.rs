@@ -33,7 +33,7 @@ mod window;
 
 pub(crate) use self::source::{Dialect, ErrorTexts, Position, Source};
 pub use self::{
-    builder::{Builder, HistoryLimits, PairError, mark_final_reads, rename_operations},
+    builder::{Builder, HistoryLimits, PairError, mark_final_reads, push_named},
     event::{Event, Function, Kind, event_line},
     history::{History, Operation, Outcome},
     options::{FailedCas, Keys, ReadOptions},

@@ -12,6 +12,8 @@ pub struct ReadOptions {
     pub keys: Option<Keys>,
     /// The meaning of a failed `cas` without an error; that of its format if `None`.
     pub failed_cas: Option<FailedCas>,
+    /// Whether values mean nothing to us, so that none may be completed.
+    pub(crate) is_verbatim: bool,
 }
 
 /// How operations name their objects, unless they have a field `key`.

@@ -1,12 +1,13 @@
 //! The flags of `mvm-ci check`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use clap::{Args, ValueEnum};
 use mvm_check_core::{
-    checkers::{DataModel, Level, Settings},
+    checkers::{DataModel, Level, Settings, custom::CustomChecker},
     operations::{FailedCas, Keys, Value},
 };
+use mvm_workload_core::models::{CheckerCommand, settings_of};
 
 use super::value::Choice;
 use crate::exit_codes::CHECK_EXIT_CODES;
@@ -32,10 +33,13 @@ pub struct CheckArgs {
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = super::lifetime)]
     pub limit: Duration,
 
-    /// Data model; the names in Jepsen, Maelstrom and elle-cli work too [default: the only one that
-    /// fits]
-    #[arg(long, help_heading = SYSTEM, value_parser = choice::<DataModel, _>(|name| Settings::named(name).map_err(|error| error.to_string())))]
+    /// Data model, or your own as FILE.py; the names in Jepsen, Maelstrom and elle-cli work too
+    /// [default: the only one that fits]
+    #[arg(long, help_heading = SYSTEM, value_parser = choice::<DataModel, _>(settings_of))]
     pub model: Option<Settings>,
+    /// Program that checks the history instead of a model, with its arguments
+    #[arg(long, help_heading = SYSTEM, value_name = "COMMAND", value_parser = checker, conflicts_with_all = ["model", "consistency"])]
+    pub checker: Option<Settings>,
     /// Consistency level to check for [default: linearizable]
     #[arg(long, help_heading = SYSTEM, value_name = "LEVEL", value_parser = choice::<Level, _>(|name| Level::named(name).map_err(|error| error.to_string())))]
     pub consistency: Option<Level>,
@@ -77,6 +81,15 @@ pub(super) fn choice<E: ValueEnum, T>(parse: fn(&str) -> Result<T, String>) -> C
         values: values.collect(),
         parse,
     }
+}
+
+fn checker(line: &str) -> Result<Settings, String> {
+    let words = shlex::split(line).filter(|words| !words.is_empty());
+    let command = CheckerCommand {
+        words: words.ok_or("expected a command, such as \"python3 check.py\"")?,
+        folder: PathBuf::new(),
+    };
+    Ok(CustomChecker::Program(Arc::new(command)).settings())
 }
 
 fn number(text: &str) -> Result<Value, String> {

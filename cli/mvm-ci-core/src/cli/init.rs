@@ -22,6 +22,8 @@ pub enum Template {
     Script,
     /// A small replicated register and a workload client, both in Python
     Workload,
+    /// A model of your own, which finds a double booking in PostgreSQL
+    Model,
     /// A Python service with assertions of the Antithesis SDK, and test commands
     Assertions,
     /// A workload on three etcd servers

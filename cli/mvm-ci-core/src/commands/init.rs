@@ -33,6 +33,7 @@ pub(super) fn init(arguments: &InitArgs) -> CommandResult<ExitCode> {
     let template = match arguments.template {
         Template::Script => shipped::SCRIPT,
         Template::Workload => shipped::WORKLOAD,
+        Template::Model => shipped::MODEL,
         Template::Assertions => shipped::ASSERTIONS,
         Template::Etcd => shipped::ETCD,
         Template::Postgresql => shipped::POSTGRESQL,

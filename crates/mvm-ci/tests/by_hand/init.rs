@@ -30,6 +30,7 @@ fn each_template_is_a_test() {
     for template in [
         "script",
         "workload",
+        "model",
         "assertions",
         "etcd",
         "postgresql",

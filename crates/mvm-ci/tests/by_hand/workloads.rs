@@ -4,6 +4,7 @@ mod aiming;
 mod endurance;
 mod hints;
 mod incidents;
+mod models;
 mod operations;
 mod pacing;
 mod properties;

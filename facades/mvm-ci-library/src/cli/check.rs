@@ -81,6 +81,7 @@ fn to_released(flags: internal::CheckArgs) -> Option<CheckArgs> {
         html: None,
         limit,
         model: Some(settings),
+        checker: None,
         consistency,
         initial: None,
         total: None,

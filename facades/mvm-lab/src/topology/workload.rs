@@ -85,6 +85,8 @@ impl From<WorkloadPlan> for internal::WorkloadSection {
     fn from(plan: WorkloadPlan) -> Self {
         let client = internal::ClientSection {
             kind: widen(&MODELS, plan.kind),
+            model: None,
+            checker: Vec::new(),
             client: plan.client,
             port: plan.port,
             ports: plan.ports,

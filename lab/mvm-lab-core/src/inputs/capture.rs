@@ -9,7 +9,7 @@ use std::{
     time::SystemTime,
 };
 
-use mvm_topology::{ClientPlan, Driver, PathRole};
+use mvm_topology::{Driver, PathRole};
 
 use super::manifest::{TestFiles, is_of_git, remove_builds};
 use crate::container::{CopyRules, list};
@@ -83,8 +83,8 @@ impl Capture {
             });
             if let Some(workload) = &definition.topology.workload
                 && let Driver::Clients(section) = &workload.driver
-                && let ClientPlan::Program(words) = &section.client
             {
+                let words = section.host_words();
                 // Also for `sh -c "./client -v"`, `--config=a.json` and `python3 -m pkg.client`.
                 let parts = words.iter().flat_map(|word| word.split([' ', ':', '=']));
                 for word in parts.chain(words.iter().map(String::as_str)) {

@@ -1,8 +1,12 @@
 //! The sections `workload` and `faults` of topology files and compose files.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use mvm_check_core::checkers::Level;
+use mvm_check_core::checkers::{DataModel, Level};
 use mvm_fault_core::{ChoiceError, FaultChoice, NemesisKind, OperationName, UnknownKind};
 use mvm_text::duration::within;
 use schemars::JsonSchema;
@@ -164,6 +168,12 @@ pub(crate) struct WorkloadTable {
     #[serde(default)]
     #[schemars(with = "String", extend("enum" = WorkloadSection::KIND_NAMES), skip_serializing_if = "Option::is_none")]
     kind: Option<WorkloadKind>,
+    /// A model of your own: a Python file that draws operations, and says what they do. It implies kind = "custom".
+    model: Option<PathBuf>,
+    /// A program that checks the history of a model's operations, instead of its methods.
+    #[serde(default, deserialize_with = "super::command::read_split")]
+    #[schemars(extend("type" = ["array", "string"]))]
+    checker: Vec<String>,
     /// Test commands, instead of those in /opt/antithesis/test/v1. They imply kind = "commands".
     #[serde(default)]
     command: Vec<CommandTable>,
@@ -268,6 +278,12 @@ impl WorkloadTable {
         let Some(mut table) = table.or_else(|| is_asked_for.then(WorkloadTable::default)) else {
             return Ok(None);
         };
+        let custom = WorkloadKind::Model(DataModel::Custom);
+        if table.model.is_some() && *table.kind.get_or_insert(custom) != custom {
+            return Err("a model has operations of its own; remove kind".to_owned());
+        } else if table.model.is_none() && !table.checker.is_empty() {
+            return Err("a checker needs a model that draws the operations".to_owned());
+        }
         let implied = (!table.command.is_empty()).then_some(WorkloadKind::Commands);
         if implied.is_some() && table.kind.and_then(WorkloadKind::model).is_some() {
             return Err("test commands need kind = \"commands\", or no kind".to_owned());
@@ -368,8 +384,10 @@ impl WorkloadTable {
         if port == 0 || self.ports.contains(&0) {
             return Err("0 is not a port: it must be 1 to 65535".to_owned());
         }
-        Ok(ClientSection {
+        let mut section = ClientSection {
             kind,
+            model: self.model,
+            checker: self.checker,
             client,
             port,
             ports: self.ports,
@@ -397,7 +415,9 @@ impl WorkloadTable {
                     value_bytes: self.value_bytes.unwrap_or(VALUE_BYTES_DEFAULT),
                 }),
             folder: folder.to_owned(),
-        })
+        };
+        section.set_kind(kind)?;
+        Ok(section)
     }
 }
 
@@ -529,6 +549,13 @@ mod tests {
                 "did you mean \"register\"?",
             ),
             (workload, 2, "client is missing"),
+            (&format!("{workload}model = 'm.py'"), 2, "remove kind"),
+            (&format!("{workload}checker = 'c'"), 2, "needs a model"),
+            (
+                "[workload]\nkind = 'custom'\nclient = 'etcd'",
+                2,
+                "needs model = ",
+            ),
             (
                 &format!("{workload}client = \"etcd\"\nclients = 0\n"),
                 6,

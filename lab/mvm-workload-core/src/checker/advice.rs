@@ -3,8 +3,7 @@
 
 use mvm_check_core::{
     checkers::{
-        Analysis, DataModel, Limits, Settings, Validity, analyze, weakest_violated_level,
-        wrong_fail_hint,
+        Analysis, Limits, Settings, Validity, analyze, weakest_violated_level, wrong_fail_hint,
     },
     operations::History,
 };
@@ -12,7 +11,10 @@ use mvm_text::counted;
 use mvm_verdict::{Code, Evidence};
 
 use super::{CheckResult, HistoryVerdict};
-use crate::lost_writes::{self, are_all_reads_empty};
+use crate::{
+    lost_writes::{self, are_all_reads_empty},
+    models::Contents,
+};
 
 const EMPTY_READS: &str = "no read ever returned a value; check that the client reads where it \
                            writes, and responds with the result in \"value\"";
@@ -21,6 +23,7 @@ const REPEATS: &str = "the history is valid with at_least_once = true; set that 
 
 /// Returns the mistakes of a client that would explain a violation.
 pub(super) fn hints(
+    contents: Contents,
     analysis: &Analysis,
     history: &History,
     settings: &Settings,
@@ -30,12 +33,17 @@ pub(super) fn hints(
     empty
         .into_iter()
         .chain(wrong_fail_hint(analysis, history, settings, limits))
-        .chain(repeats_hint(history, settings, limits))
+        .chain(repeats_hint(contents, history, settings, limits))
         .collect()
 }
 
-fn repeats_hint(history: &History, settings: &Settings, limits: &Limits<'_>) -> Option<String> {
-    if settings.model != DataModel::Stream || settings.at_least_once {
+fn repeats_hint(
+    contents: Contents,
+    history: &History,
+    settings: &Settings,
+    limits: &Limits<'_>,
+) -> Option<String> {
+    if contents != Contents::Stream || settings.at_least_once {
         return None;
     }
     let mut lenient = settings.clone();
@@ -48,13 +56,14 @@ fn repeats_hint(history: &History, settings: &Settings, limits: &Limits<'_>) -> 
 /// allows every read to come before all writes.
 pub(super) fn qualify_pass(
     checked: &mut CheckResult,
+    contents: Contents,
     history: &History,
     settings: &Settings,
     finals_from: u64,
     limits: &Limits<'_>,
 ) {
     let Settings { model, level, .. } = *settings;
-    let missed = lost_writes::count(model, history.operations(), finals_from);
+    let missed = lost_writes::count(contents, history.operations(), finals_from);
     if checked.durability.absent > 0 && are_all_reads_empty(history.operations()) {
         checked.verdict = HistoryVerdict::unknown(format!("the run proves nothing: {EMPTY_READS}"));
         checked.durability.example = None;

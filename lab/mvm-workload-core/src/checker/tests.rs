@@ -1,5 +1,7 @@
 //! Verdicts, hints and remarks for small histories.
 
+use mvm_check_core::checkers::DataModel;
+
 use super::*;
 
 pub(crate) fn event(time: u64, process: u64, kind: Kind) -> Event {
@@ -99,9 +101,10 @@ fn a_conviction_stands_if_the_whole_history_cannot_be_read() {
         (None, Validity::Unknown),
     ] {
         let snapshot = HistorySnapshot {
+            model: Model::of(DataModel::Set),
             settings: Settings::new(DataModel::Set),
             // A completion without an invocation.
-            events: vec![Arc::new(vec![event(1, 1, Kind::Ok)])],
+            events: vec![Arc::new(vec![(event(1, 1, Kind::Ok), "add")])],
             violation: known,
         };
         assert_eq!(snapshot.verdict(Duration::MAX).validity, expected);

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use mvm_check_core::checkers::DataModel;
 use mvm_clock::derive_seed;
 use mvm_lab_core::fault::NemesisKind;
 use mvm_topology::FaultSection;
@@ -19,6 +18,7 @@ use crate::{
     faults::{Failovers, PlannedFault, Planner, SearchRound, Shape, Weights},
     generator::Mix,
     load::{Dequeues, Load},
+    models::{Contents, Model},
 };
 
 /// An episode draws all earlier parts of its schedule again, so a new one begins after this many.
@@ -171,13 +171,13 @@ impl Episode {
 
     /// Draws the episode's mix. Those that stand for much of the hunt have the usual operations and
     /// load. The first also keeps the usual keys, which hide no loss.
-    pub(crate) fn mix(&self, kind: DataModel) -> Mix {
+    pub(crate) fn mix(&self, model: &Model) -> Mix {
         let seed = derive_seed(self.hunt_seed, &format!("mix {}", self.part));
-        let mut mix = Mix::draw(kind, seed);
+        let mut mix = Mix::draw(model, seed);
         if self.part == 0 || self.missing.is_some() || self.is_long {
             (mix.factors, mix.load) = (BTreeMap::new(), Load::Normal);
         }
-        if self.part == 0 && kind != DataModel::Stream {
+        if self.part == 0 && model.contents != Contents::Stream {
             return Mix::default();
         }
         mix

@@ -5,7 +5,7 @@ use std::{array, collections::HashSet};
 
 use mvm_check_core::operations::{Function, Operation, Outcome, Value};
 
-use crate::generator::{ACCOUNTS, AMOUNT_MAX};
+use crate::models::bank::{ACCOUNTS, AMOUNT_MAX};
 
 /// The search gives up, and finds no loss, after this many steps.
 const STEPS_MAX: usize = 200_000;

@@ -5,12 +5,12 @@
 use std::collections::{HashMap, HashSet};
 
 use mvm_check_core::{
-    checkers::{DataModel, Level, Settings},
+    checkers::{Level, Settings},
     operations::{Function, Operation, Outcome, Value},
 };
 
 use super::{Access, bank, final_reads, items, reads, writes};
-use crate::generator::PART_END;
+use crate::models::{Contents, registers::PART_END};
 
 /// The result of comparing one round of final reads with the acknowledged writes.
 #[derive(Debug, Default)]
@@ -33,8 +33,12 @@ pub(crate) struct Durability {
 
 impl Durability {
     /// Operations from the event `finals_from` on are final reads.
-    pub(crate) fn of(settings: &Settings, operations: &[Operation], finals_from: u64) -> Self {
-        use DataModel::{Append, Bank, Counter, Kv, Register, RwRegister, Set};
+    pub(crate) fn of(
+        contents: Contents,
+        settings: &Settings,
+        operations: &[Operation],
+        finals_from: u64,
+    ) -> Self {
         let mut result = Durability::default();
         let mut keys = HashMap::<&Value, (Vec<Access<'_>>, Vec<&Operation>)>::new();
         for read in final_reads(operations, finals_from) {
@@ -52,12 +56,12 @@ impl Durability {
         let mut keys = Vec::from_iter(keys.into_values());
         keys.sort_by_key(|(finals, _)| finals[0].operation.called);
         for (finals, of_key) in &keys {
-            match settings.model {
-                Bank => result.compare_balances(finals, operations),
-                Append | Counter | Kv | Register | RwRegister | Set => {
-                    result.compare_key(settings, finals, of_key);
+            match contents {
+                Contents::Balances => result.compare_balances(finals, operations),
+                Contents::Value | Contents::String | Contents::Elements | Contents::Sum => {
+                    result.compare_key(contents, settings, finals, of_key);
                 }
-                _ => {}
+                Contents::Queue | Contents::Stream | Contents::Other => {}
             }
         }
         result
@@ -67,19 +71,27 @@ impl Durability {
         self.absent == 0 && self.disagreement.is_none()
     }
 
-    fn compare_key(&mut self, settings: &Settings, finals: &[Access<'_>], all: &[&Operation]) {
+    fn compare_key(
+        &mut self,
+        contents: Contents,
+        settings: &Settings,
+        finals: &[Access<'_>],
+        all: &[&Operation],
+    ) {
         let read = &finals[0];
-        let missed = Vec::from_iter(finals.iter().map(|read| missed(settings, read, all)));
+        let missed = Vec::from_iter(
+            finals
+                .iter()
+                .map(|read| missed(contents, settings, read, all)),
+        );
         let name = |write: &Access<'_>| (write.operation.called, write.value.clone());
         let names = missed
             .iter()
             .map(|writes| writes.iter().map(name).collect());
         let names: Vec<HashSet<_>> = names.collect();
         // Collections may differ in writes of unknown outcome, which replace nothing.
-        let other = match settings.model {
-            DataModel::Append | DataModel::Set | DataModel::Counter => {
-                names.iter().position(|other| *other != names[0])
-            }
+        let other = match contents {
+            Contents::Elements | Contents::Sum => names.iter().position(|other| *other != names[0]),
             _ => (finals.len() > 1).then_some(1),
         };
         if let Some(other) = other {
@@ -133,6 +145,7 @@ impl Durability {
 
 /// Returns the acknowledged writes that a final read misses. `all` has its key's operations.
 pub(super) fn missed<'h>(
+    contents: Contents,
     settings: &Settings,
     last: &Access<'_>,
     all: &[&'h Operation],
@@ -140,13 +153,13 @@ pub(super) fn missed<'h>(
     let acknowledged = all.iter().filter(|one| one.outcome == Outcome::Ok);
     let mut missed = Vec::from_iter(acknowledged.flat_map(|one| writes(one)));
     missed.retain(|write| write.key == last.key);
-    match settings.model {
-        DataModel::Append | DataModel::Set => {
+    match contents {
+        Contents::Elements => {
             let elements = HashSet::<_>::from_iter(items(last.value));
             missed.retain(|write| !elements.contains(write.value));
         }
         // The fewest adds that explain what the sum lacks.
-        DataModel::Counter => {
+        Contents::Sum => {
             let mut left = last.value.as_int().unwrap_or(0);
             missed.sort_by_key(|add| add.value.as_int());
             missed.retain(|add| {

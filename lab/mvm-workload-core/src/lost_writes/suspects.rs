@@ -3,15 +3,21 @@
 use std::collections::{HashMap, HashSet};
 
 use mvm_check_core::{
-    checkers::{DataModel, Settings},
+    checkers::Settings,
     operations::{Function, Operation, Outcome, Value},
 };
 
 use super::{Access, bank, durability::missed, reads, writes};
+use crate::models::Contents;
 
 /// Returns the keys whose last read misses a write that was acknowledged before it, and before the
 /// event `before`. Each comes with the completion of that read, the latest first.
-pub(crate) fn find(settings: &Settings, all: &[Operation], before: u64) -> Vec<(u64, Value)> {
+pub(crate) fn find(
+    contents: Contents,
+    settings: &Settings,
+    all: &[Operation],
+    before: u64,
+) -> Vec<(u64, Value)> {
     let mut keys = HashMap::<&Value, (Option<Access<'_>>, Vec<&Operation>)>::new();
     for operation in all.iter().filter(|one| one.outcome == Outcome::Ok) {
         for write in writes(operation) {
@@ -30,10 +36,10 @@ pub(crate) fn find(settings: &Settings, all: &[Operation], before: u64) -> Vec<(
         let read = last?;
         let before = before.min(read.operation.called.into());
         of_key.retain(|one| u64::from(one.returned) < before);
-        let misses = match settings.model {
-            DataModel::Bank => misses_transfers(all, &read),
-            DataModel::Queue | DataModel::FifoQueue => misses_elements(all, before),
-            _ => !missed(settings, &read, &of_key).is_empty(),
+        let misses = match contents {
+            Contents::Balances => misses_transfers(all, &read),
+            Contents::Queue => misses_elements(all, before),
+            _ => !missed(contents, settings, &read, &of_key).is_empty(),
         };
         misses.then(|| (u64::from(read.operation.returned), read.key.clone()))
     }));

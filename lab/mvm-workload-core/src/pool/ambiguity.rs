@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 
 use crate::{
     generator::Invocation,
+    models::Verb,
     process::shortened,
     protocol::{Answer, Completion},
 };
@@ -42,7 +43,7 @@ impl Ambiguities {
         }
         let function = invocation.function;
         if self.contradiction.is_none() {
-            self.contradiction = contradiction(function, answer);
+            self.contradiction = contradiction(invocation.verb(), answer);
         }
         if !invocation.is_read() && !matches!(function, Function::Dequeue | Function::Drain) {
             return;
@@ -77,7 +78,7 @@ impl Ambiguities {
     }
 }
 
-fn contradiction(function: Function, answer: &Answer) -> Option<String> {
+fn contradiction(Verb { function, name }: Verb, answer: &Answer) -> Option<String> {
     use Function::{Acquire, Cas, Release, Transfer};
     let failure = match answer.error.as_deref() {
         Some(error) if !NO_ERROR.contains(&error) => {
@@ -89,7 +90,7 @@ fn contradiction(function: Function, answer: &Answer) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "a client responded to {function} with \"ok\" and {failure}; an operation that did not succeed is \"fail\" or \"info\""
+        "a client responded to {name} with \"ok\" and {failure}; an operation that did not succeed is \"fail\" or \"info\""
     ))
 }
 
@@ -128,12 +129,7 @@ mod tests {
             (Read, r#""value":null,"revision":5"#, None),
             (Write, r#""revision":5,"error":"""#, None),
         ] {
-            let (key, value) = (None, Value::Nil);
-            let invocation = Invocation {
-                function,
-                key,
-                value,
-            };
+            let invocation = Invocation::new(function, None, Value::Nil);
             let mut ambiguities = Ambiguities::default();
             for fields in responses.split('|') {
                 let answer = serde_json::from_str(&format!(r#"{{"type":"ok",{fields}}}"#));

@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use mvm_check_core::checkers::DataModel;
 use mvm_clock::Instant;
 use mvm_lab_core::{properties::PropertyLog, scenario::Run};
 use mvm_topology::ClientPlan;
@@ -17,6 +16,7 @@ use serde_json::{Value as Json, json};
 use super::addresses::{Addresses, ServerPort};
 use crate::{
     generator::Generator,
+    models::Contents,
     preflight,
     process::{ClientProcess, RequestError},
     protocol::{self, Answer, ClientConfig, Completion},
@@ -115,7 +115,7 @@ impl<'s> ClientLauncher<'s> {
             kind: section.kind,
             consistency: section.consistency,
             reads: section.reads,
-            request_progress: (section.kind == DataModel::Stream)
+            request_progress: (self.spec.model.contents == Contents::Stream)
                 .then_some(section.request_progress),
             accounts: Generator::accounts(section.kind),
             user: section.user.clone(),

@@ -12,6 +12,7 @@ mod operations;
 mod pacer;
 mod records;
 mod setup;
+mod solo;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -22,7 +23,7 @@ use std::{convert::Infallible, fs::File, io, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::{join_all, join4};
-use mvm_check_core::{checkers::function_name, operations::Function};
+use mvm_check_core::operations::Function;
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_topology::ClientPlan;
 use parking_lot::{Mutex, MutexGuard};
@@ -220,7 +221,7 @@ impl<'s> ClientPool<'s> {
     pub(crate) fn plan_mix(&self, episode: Option<&Episode>) -> Option<Mix> {
         let (spec, mut state) = (self.launcher.spec, self.state());
         let mix = match (episode, &spec.request.source) {
-            (Some(episode), _) => episode.mix(spec.client.kind),
+            (Some(episode), _) => episode.mix(&spec.model),
             (None, Source::Replay { .. }) => spec.request.mix.clone()?,
             (None, _) => spec.section.clients.is_none().then(Mix::default)?,
         };
@@ -507,17 +508,13 @@ impl<'s> ClientPool<'s> {
         program: &mut ClientProcess,
         open: &PendingOperation,
     ) -> (Answer, bool) {
-        let (kind, function) = (self.launcher.spec.client.kind, open.invocation.function);
-        let allowed = if function == Function::Drain {
+        let allowed = if open.invocation.function == Function::Drain {
             DRAIN_TIMEOUT
         } else {
             OPERATION_TIMEOUT
         };
         let (began, addresses) = (Instant::now(), &self.launcher.addresses);
-        let (mut line, age) = (
-            open.invocation.request(kind),
-            self.state().generator.mix.age,
-        );
+        let (mut line, age) = (open.invocation.line(), self.state().generator.mix.age);
         if age > 0 && matches!(self.launcher.spec.client.client, ClientPlan::BuiltIn(_)) {
             line.insert_str(1, &format!(r#""age":{age},"#));
         }
@@ -528,10 +525,7 @@ impl<'s> ClientPool<'s> {
                 (answer, false)
             }
             Err(lost) => {
-                let (machine, name) = (
-                    self.launcher.machine_of(client),
-                    function_name(kind, function),
-                );
+                let (machine, name) = (self.launcher.machine_of(client), open.invocation.name);
                 let failure = self.launcher.failure(client, machine, name, began, &lost);
                 self.change(|state| state.record_failure(client, failure));
                 let why = lost.to_string();

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::{join_all, try_join_all};
-use mvm_check_core::{checkers::function_name, operations::Value};
+use mvm_check_core::operations::Value;
 use mvm_clock::{Instant, sleep, timeout};
 use mvm_topology::ClientPlan;
 
@@ -51,7 +51,7 @@ impl ClientLauncher<'_> {
         &self,
         allowed: Duration,
     ) -> Result<Vec<String>, ClientFailure> {
-        let read = Invocation::read(self.spec.client.kind, Value::text("k0"));
+        let read = self.spec.model.read.map(|read| read(Value::text("k0")));
         self.ask_each_server(read.as_ref(), allowed).await
     }
 
@@ -195,8 +195,7 @@ impl<'a> Session<'a> {
     }
 
     async fn probe(&mut self, read: &Invocation) -> Result<(), ClientFailure> {
-        let kind = self.launcher.spec.client.kind;
-        let (name, line) = (function_name(kind, read.function), read.request(kind));
+        let (name, line) = (read.name, read.line());
         while let Err(failure) = self.attempt(name, &line, OPEN_TIMEOUT).await {
             self.pause_after(failure).await?;
         }

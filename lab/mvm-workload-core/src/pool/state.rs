@@ -13,7 +13,7 @@ use std::{
 
 use mvm_check_core::{
     checkers::Level,
-    operations::{Event, Function, Kind, Value},
+    operations::{Event, Function, Kind, Value, event_line},
 };
 use mvm_clock::Instant;
 use mvm_topology::Reads;
@@ -25,6 +25,7 @@ use super::{
     backlog::Backlog,
     launcher::{ClientFailure, is_unsupported},
     pacer::Pacer,
+    solo::Solo,
     throttle::Throttle,
     turns::Turns,
 };
@@ -35,6 +36,7 @@ use crate::{
     faults::millis,
     generator::{Generator, Invocation},
     load::Load,
+    models::{Verb, queue, stream},
     protocol::{Answer, Completion, value_of},
     spec::ClientSpec,
 };
@@ -70,7 +72,7 @@ pub(super) struct ClientSlot {
     /// The start of its last operation that the system processed.
     served: Option<Instant>,
     /// The operations that it does not support. Clients of other machines may.
-    unsupported: Vec<Function>,
+    unsupported: Vec<Verb>,
     /// Whether it was seen to use another machine than its own.
     pub(super) uses_others: bool,
     /// Whether there is no operation for it that it supports.
@@ -89,20 +91,20 @@ pub(super) struct ClientSlot {
 }
 
 impl ClientSlot {
-    fn supports(&self, function: Function) -> bool {
-        !self.unsupported.contains(&function)
+    fn supports(&self, verb: impl Into<Verb>) -> bool {
+        !self.unsupported.contains(&verb.into())
     }
 
     /// Returns whether it lacks the usual change of its workload, as the client of a replica may.
     fn lacks_changes(&self) -> bool {
         self.unsupported
             .iter()
-            .any(|function| *function != Function::Cas)
+            .any(|verb| verb.function != Function::Cas)
     }
 
     fn can_run(&self, (invocation, machine): &FinalRead) -> bool {
         !self.is_suspended
-            && self.supports(invocation.function)
+            && self.supports(invocation.verb())
             && machine.as_ref().is_none_or(|name| *name == self.machine)
     }
 }
@@ -117,6 +119,8 @@ pub(super) struct PendingOperation {
 
 pub(crate) struct PoolState {
     pub(super) phase: ClientPhase,
+    /// Set while one client runs alone.
+    pub(super) solo: Option<Solo>,
     pub(super) slots: Vec<ClientSlot>,
     pub(super) generator: Generator,
     pub(super) load: Load,
@@ -137,7 +141,7 @@ pub(crate) struct PoolState {
     /// The number of open operations, ordinary and final.
     open: [usize; 2],
     /// The first event of the latest round of final reads, and its offset in the file.
-    finals_from: Option<(u64, u64)>,
+    pub(super) finals_from: Option<(u64, u64)>,
     /// The number of final operations that have succeeded.
     pub(super) finals_done: u64,
     /// The first of the latest final polls, if all have succeeded without an event, and its time.
@@ -190,7 +194,7 @@ impl PoolState {
     pub(super) fn new(spec: &ClientSpec, seed: u64, history: File, origin: Instant) -> PoolState {
         let (clients, machines) = (usize::from(spec.clients), spec.machines.len());
         // Each machine first gets a client that writes, and then one that only reads.
-        let has_reads = Invocation::read(spec.client.kind, Value::Nil).is_some();
+        let has_reads = spec.model.draw_read.is_some();
         let readers = if has_reads {
             clients.saturating_sub(machines).min(machines)
         } else {
@@ -212,19 +216,15 @@ impl PoolState {
             rejected_since: None,
             is_suspended: false,
         };
-        let generator = Generator::new(spec.client.kind, seed);
-        let checker = HistoryChecker::new(spec.settings());
+        let generator = Generator::of(spec.model.clone(), seed);
+        let checker = HistoryChecker::of(spec.model.clone(), spec.settings());
         let may_be_stale = spec.level != Level::Linearizable || spec.client.reads == Reads::Local;
-        let reads_each_member = may_be_stale && has_reads && !generator.is_stream();
+        let reads_each_member = may_be_stale && spec.model.read.is_some() && !generator.is_stream();
         let mut coverage = Coverage::default();
-        coverage.expect_operations(
-            generator
-                .functions()
-                .iter()
-                .map(|function| checker.name_of(*function)),
-        );
+        coverage.expect_operations(spec.model.operations.iter().map(|verb| verb.name));
         PoolState {
             phase: ClientPhase::Ready,
+            solo: None,
             slots: (0..clients).map(slot).collect(),
             generator,
             load: Load::default(),
@@ -271,14 +271,17 @@ impl PoolState {
     /// Chooses the next operation of a client and records its invocation, unless the client must
     /// wait.
     pub(super) fn invoke(&mut self, client: usize) -> Option<PendingOperation> {
+        self.note_model_error();
         let ((invocation, machine), is_final) = match self.phase {
+            _ if self.solo.as_ref().is_some_and(|solo| solo.client != client) => return None,
             ClientPhase::Ready => return None,
             ClientPhase::Work => ((self.next_work(client)?, None), false),
             ClientPhase::Final { healed, .. } => (self.next_final(client, healed)?, true),
         };
         self.open[usize::from(is_final)] += 1;
         self.throttle.running.insert(client);
-        self.record(self.event(client, Kind::Invoke, &invocation, invocation.value.clone()));
+        let event = self.event(client, Kind::Invoke, &invocation, invocation.value.clone());
+        self.record(event, invocation.name);
         let began = Instant::now();
         Some(PendingOperation {
             invocation,
@@ -286,6 +289,14 @@ impl PoolState {
             is_final,
             machine,
         })
+    }
+
+    /// Invalidates the history if a user's model has failed to draw.
+    fn note_model_error(&mut self) {
+        if let Some(error) = self.generator.drawer.error() {
+            self.broken
+                .get_or_insert(Evidence::new(Code::TestError, error));
+        }
     }
 
     /// Returns the load that results from those of the burst and of the mix.
@@ -318,11 +329,11 @@ impl PoolState {
         let slot = &self.slots[client];
         // The mix may leave out the only change that this client supports.
         self.generator.is_mixed = self.is_mixed && slot.unsupported.is_empty();
-        let can_probe = |read: &mut Invocation| self.is_mixed && slot.supports(read.function);
+        let can_probe = |read: &mut Invocation| self.is_mixed && slot.supports(read.verb());
         if let Some(read) = self.probes.pop_if(can_probe) {
             return Some(read);
         }
-        if slot.supports(Function::Read)
+        if slot.supports(stream::POLL)
             && let Some(poll) = self.generator.reread(client)
         {
             return Some(poll);
@@ -340,7 +351,7 @@ impl PoolState {
             }
             let can_enqueue = slot.supports(Function::Enqueue);
             self.slots[client].is_idle = !can_enqueue;
-            return can_enqueue.then(|| self.generator.enqueue());
+            return can_enqueue.then(|| queue::enqueue(&mut self.generator));
         }
         // If another client reads, one that waits for a read could have had a write in flight
         // instead.
@@ -366,8 +377,9 @@ impl PoolState {
                 self.generator.next_supported(client, redraws)
             }
         });
-        let invocation = draws.find(|invocation| slot.supports(invocation.function));
-        self.slots[client].is_idle = invocation.is_none();
+        let invocation = draws.find(|invocation| slot.supports(invocation.verb()));
+        // A user's model may draw no read in one state, and some in the next.
+        self.slots[client].is_idle = invocation.is_none() && !self.generator.model.infers_reads;
         invocation
     }
 
@@ -379,9 +391,10 @@ impl PoolState {
             is_final,
             ..
         } = open;
-        let name = self.checker.name_of(invocation.function);
+        let name = invocation.name;
         let invoked = self.event(client, Kind::Invoke, invocation, invocation.value.clone());
         let is_change = self.checker.is_change(&invoked);
+        let is_certain_read = invocation.is_read() && !self.generator.model.infers_reads;
         let (kind, value) = match answer.end {
             Completion::Ok if is_change && self.generator.is_stream() => {
                 let offset = value_of(&answer.value);
@@ -389,7 +402,7 @@ impl PoolState {
             }
             Completion::Ok => (Kind::Ok, value_of(&answer.value)),
             // A read that got no result changed nothing.
-            Completion::Info if is_change || !invocation.is_read() => (Kind::Info, Value::Nil),
+            Completion::Info if is_change || !is_certain_read => (Kind::Info, Value::Nil),
             Completion::Fail | Completion::Info => (Kind::Fail, Value::Nil),
         };
         self.generator
@@ -408,12 +421,17 @@ impl PoolState {
             .node
             .as_deref()
             .or(self.has_one_server.then_some(own.as_str()));
-        self.record(Event {
+        let event = Event {
             node: server.map(Into::into),
             error: ambiguity::error_of(answer).map(Value::text),
             ..self.event(client, kind, invocation, value)
-        });
+        };
+        self.record(event, name);
         self.ambiguities.observe(invocation, answer);
+        if let Some(solo) = self.solo.as_mut().filter(|_| !is_final) {
+            let writers = self.slots.iter().filter(|slot| !slot.reads_only);
+            solo.observe(invocation, answer, writers.count());
+        }
         if self.checker.has_violation() {
             self.doubt_violation();
         }
@@ -445,7 +463,7 @@ impl PoolState {
             slot.process += clients;
         }
         if is_unsupported(answer) {
-            return self.forbid(client, invocation.function);
+            return self.forbid(client, invocation.verb());
         }
         if answer.is_served() {
             slot.served = Some(*began);
@@ -462,12 +480,15 @@ impl PoolState {
     }
 
     /// Never sends an operation to this client again.
-    fn forbid(&mut self, client: usize, function: Function) {
-        self.slots[client].unsupported.push(function);
-        let is_read = matches!(function, Function::Read | Function::Get | Function::Txn);
+    fn forbid(&mut self, client: usize, verb: Verb) {
+        self.slots[client].unsupported.push(verb);
+        let is_read = matches!(
+            verb.function,
+            Function::Read | Function::Get | Function::Txn
+        );
         let mut slots = self.slots.iter().filter(|slot| is_read || !slot.reads_only);
-        if !slots.any(|slot| slot.supports(function)) {
-            self.generator.forbid(function);
+        if !slots.any(|slot| slot.supports(verb)) {
+            self.generator.forbid(verb);
         }
         self.reassign_final_reads();
     }
@@ -542,12 +563,12 @@ impl PoolState {
         }
     }
 
-    fn record(&mut self, event: Event) {
+    fn record(&mut self, event: Event, name: &'static str) {
         // In one piece, so that a run that is killed leaves no half line.
-        if let Err(error) = self.history.write_all(self.checker.line(&event).as_bytes()) {
+        if let Err(error) = self.history.write_all(event_line(&event, name).as_bytes()) {
             self.fail_to_write(&error);
         }
-        if let Err(why) = self.checker.push(event) {
+        if let Err(why) = self.checker.push_named(event, name) {
             self.broken
                 .get_or_insert(Evidence::new(Code::ClientError, why));
         }

@@ -4,6 +4,7 @@
 mod durability;
 mod protocol;
 mod records;
+mod solo;
 mod streams;
 
 use std::path::Path;

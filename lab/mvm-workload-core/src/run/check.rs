@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use mvm_check_core::checkers::{DataModel, Validity};
+use mvm_check_core::checkers::Validity;
 use mvm_lab_core::scenario::Run;
 use mvm_text::counted;
 use mvm_topology::Reads;
@@ -13,6 +13,7 @@ use serde_json::Value as Json;
 use super::{gaps::GapSummary, volatile_data};
 use crate::{
     checker::{CheckResult, HistoryVerdict},
+    models::Contents,
     pool::{self, ClientPool, PoolState},
     record::{self, Record},
     spec::{ClientSpec, Source},
@@ -78,7 +79,7 @@ async fn examine(
 ) -> (CheckResult, Vec<Evidence>) {
     let removable_before = pool.state().removable_before();
     let mut gaps = GapSummary::default();
-    if spec.client.kind == DataModel::Stream {
+    if spec.model.contents == Contents::Stream {
         let state = pool.state();
         gaps = GapSummary::of(
             state.checker.events(),

@@ -39,7 +39,7 @@ use serde_json::Value as Json;
 use crate::{
     pool,
     record::{HISTORY_FILE, RECORD_FILE},
-    spec::{ClientSpec, Source, Spec},
+    spec::{ClientSpec, Source, Spec, SpecError},
 };
 
 /// Returns the workload as a scenario without a script.
@@ -74,6 +74,7 @@ pub async fn try_client(spec: &Spec) -> Result<Option<String>, String> {
         Ok(spec) if matches!(spec.client.client, ClientPlan::Program(_)) => {
             pool::try_client(&spec).await
         }
+        Err(error @ SpecError::Model(_)) => Err(error.to_string()),
         _ => Ok(None),
     }
 }

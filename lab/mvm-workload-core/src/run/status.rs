@@ -103,7 +103,13 @@ impl Drop for InterruptReporter<'_> {
         }
         let folder = self.run.folder.path().to_string_lossy().into_owned();
         let check = shell_line(&["mvm-ci".to_owned(), "check".to_owned(), folder]);
-        let check = check + &check_flags(&self.spec.settings());
+        let check = match &self.spec.client.model {
+            Some(model) => {
+                let path = self.spec.client.folder.join(model).display().to_string();
+                format!("{check} --model {}", shell_line(&[path]))
+            }
+            None => check + &check_flags(&self.spec.settings()),
+        };
         self.run.note(format!(
             "the workload ended before its check; to check its history so far: {check}"
         ));

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use mvm_check_core::{checkers::DataModel, operations::Value};
+use mvm_check_core::operations::Value;
 use mvm_clock::sleep;
 
 use super::gaps::GapSummary;
-use crate::{generator::Invocation, pool::ClientPool};
+use crate::{models::Contents, pool::ClientPool};
 
 const ROUND: Duration = Duration::from_secs(2);
 /// A round copies the history, so it waits a millisecond more for so many of its bytes.
@@ -17,10 +17,10 @@ const PROBES_MAX: usize = 4;
 /// Returns once old writes were missing from the new reads of `patience` rounds, none of them
 /// during an outage or a cut.
 pub(super) async fn until_suspected(pool: &ClientPool<'_>, patience: u32) {
-    use DataModel::{Bank, FifoQueue, Queue, Stream};
-    let kind = pool.launcher().spec.client.kind;
+    use Contents::{Balances, Queue, Stream};
+    let model = &pool.launcher().spec.model;
     // Such a read is a violation by itself, or there are no final reads.
-    if !pool.state().reads_each_member && !matches!(kind, Bank | FifoQueue | Queue | Stream) {
+    if !pool.state().reads_each_member && !matches!(model.contents, Balances | Queue | Stream) {
         return std::future::pending().await;
     }
     let (mut rounds, mut before, mut seen) = (0, 0, 0);
@@ -29,7 +29,7 @@ pub(super) async fn until_suspected(pool: &ClientPool<'_>, patience: u32) {
         sleep(ROUND + Duration::from_millis(bytes / BYTES_PER_MS)).await;
         pool.until(|state| state.disturbed.is_empty()).await;
         let count = pool.state().checker.count();
-        let suspects = if kind == Stream {
+        let suspects = if model.contents == Stream {
             // The checker finds events that polls skip without a gap.
             let state = pool.state();
             let gaps = GapSummary::of(state.checker.events(), before, state.removable_before());
@@ -39,7 +39,7 @@ pub(super) async fn until_suspected(pool: &ClientPool<'_>, patience: u32) {
             let found = mvm_clock::blocking(move || snapshot.suspects(before)).await;
             let found = found.unwrap_or_default();
             let keys = found.iter().take(PROBES_MAX).map(|(_, key)| key.clone());
-            pool.state().probes = keys.filter_map(|key| Invocation::read(kind, key)).collect();
+            pool.state().probes = keys.filter_map(|key| Some(model.read?(key))).collect();
             found
         };
         match suspects.first() {

@@ -1,16 +1,13 @@
 //! The part of a workload that only clients have: their program, and the check of their history.
 
-use std::{ffi::OsString, ops::Deref};
+use std::{ffi::OsString, ops::Deref, sync::Arc};
 
-use mvm_check_core::checkers::{DataModel, Level, Settings};
+use mvm_check_core::checkers::{Level, Settings};
 use mvm_lab_core::client_setup::ClientSetup;
 use mvm_topology::{ClientPlan, ClientSection, Reads, Topology};
 
 use super::{Request, Spec, SpecError};
-use crate::{
-    checker::{level, run_settings},
-    clients,
-};
+use crate::{clients, models::Model};
 
 /// The largest default size of a machine's private disk.
 const DEFAULT_DISK_MIB_MAX: u32 = 16384;
@@ -23,14 +20,17 @@ pub(crate) struct ClientSpec {
     /// The client's program and its arguments.
     pub(crate) command: Vec<OsString>,
     pub(crate) level: Level,
+    pub(crate) model: Arc<Model>,
 }
 
 impl ClientSpec {
-    /// Fails for a workload of test commands.
+    /// Fails for a workload of test commands. The first call runs a user's model, and blocks.
     pub(crate) fn new(spec: Spec) -> Result<ClientSpec, SpecError> {
         let mut client = spec.section.client().ok_or(SpecError::NoWorkload)?.clone();
         let (level, command) = complete(&mut client, &spec.request)?;
+        let model = spec.loaded_model.get_or_init(|| Model::load(&client));
         Ok(ClientSpec {
+            model: model.clone().map_err(SpecError::Model)?,
             spec,
             client,
             command,
@@ -40,7 +40,7 @@ impl ClientSpec {
 
     /// Returns how the history is checked.
     pub(crate) fn settings(&self) -> Settings {
-        run_settings(self.client.kind, self.level, self.client.at_least_once)
+        self.model.settings(self.level, self.client.at_least_once)
     }
 }
 
@@ -58,12 +58,10 @@ pub(super) fn complete(
     request: &Request,
 ) -> Result<(Level, Vec<OsString>), SpecError> {
     let (kind, consistency) = (section.kind, section.consistency);
-    let level = level(kind, consistency).ok_or(SpecError::Consistency { kind, consistency })?;
-    let has_reads = matches!(
-        kind,
-        DataModel::Register | DataModel::Kv | DataModel::Set | DataModel::Counter | DataModel::Bank
-    );
-    if section.reads == Reads::Local && !has_reads {
+    let model = Model::of(kind);
+    let level = model.level_for(consistency);
+    let level = level.ok_or(SpecError::Consistency { kind, consistency })?;
+    if section.reads == Reads::Local && !model.has_plain_reads {
         return Err(SpecError::Reads(kind));
     }
     Ok((level, command(section, request)?))

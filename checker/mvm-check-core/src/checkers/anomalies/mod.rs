@@ -1,6 +1,7 @@
 //! What checkers find, as values. [`super::text`] puts them into words.
 
 mod collection;
+mod custom;
 mod lock;
 mod register;
 mod stream;
@@ -10,6 +11,7 @@ mod transaction;
 use serde::Serialize;
 
 pub(super) use self::collection::*;
+pub(super) use self::custom::*;
 pub(super) use self::lock::*;
 pub(super) use self::register::*;
 pub(super) use self::stream::*;
@@ -34,6 +36,8 @@ pub(super) struct Anomaly {
 pub(super) struct Witness {
     pub(super) operation: Operation,
     pub(super) source: Source,
+    /// Whether only a user's checker knows what it does, whatever its name is.
+    pub(super) is_custom: bool,
 }
 
 /// The kind of an anomaly, with the facts that its operations do not state.
@@ -46,6 +50,13 @@ pub(super) enum Detail {
     Stream(StreamAnomaly),
     Sum(SumAnomaly),
     Transaction(TransactionAnomaly),
+    Custom(CustomAnomaly),
+}
+
+impl From<CustomAnomaly> for Detail {
+    fn from(anomaly: CustomAnomaly) -> Detail {
+        Detail::Custom(anomaly)
+    }
 }
 
 impl From<RegisterAnomaly> for Detail {

@@ -10,6 +10,7 @@
 //! ```
 
 mod collection;
+mod custom;
 mod lock;
 mod operation;
 mod register;
@@ -70,6 +71,7 @@ pub(super) fn name(detail: &Detail) -> Name {
         Detail::Stream(detail) => stream::name(detail),
         Detail::Sum(detail) => sum::name(detail),
         Detail::Transaction(detail) => transaction::name(detail),
+        Detail::Custom(detail) => custom::name(detail),
     }
 }
 
@@ -81,6 +83,7 @@ pub(super) fn describe(anomaly: &Anomaly) -> Description {
         Detail::Stream(detail) => stream::describe(detail),
         Detail::Sum(detail) => sum::describe(detail, anomaly),
         Detail::Transaction(detail) => transaction::describe(detail, anomaly),
+        Detail::Custom(detail) => custom::describe(detail, anomaly),
     }
 }
 

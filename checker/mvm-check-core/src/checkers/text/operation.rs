@@ -13,7 +13,9 @@ const ALIGNED_MAX: usize = 90;
 pub(in crate::checkers) fn rows(operations: &[Witness], has_labels: bool) -> Vec<String> {
     let cells: Vec<[String; 4]> = (operations.iter().enumerate())
         .map(|(place, witness)| {
-            let Witness { operation, source } = witness;
+            let Witness {
+                operation, source, ..
+            } = witness;
             let follows = |before: &Witness| {
                 before.operation.outcome != Outcome::Info
                     && before.operation.returned < operation.called
@@ -113,6 +115,11 @@ pub(in crate::checkers) fn action(witness: &Witness) -> String {
     let returning = |verb: &str| format!("{verb} {}", short(answer));
     let name = vocabulary::name(&witness.operation, &witness.source);
     let (attempt, done) = match function {
+        _ if witness.is_custom => {
+            let call = with(&bare(name), given);
+            let done = format!("did {call}, and got {}", short(answer));
+            (call, done)
+        }
         Function::Read if name == "generate" => {
             ("generate an id".to_owned(), returning("generated"))
         }

@@ -13,6 +13,7 @@ use std::{
 use mvm_check_core::{
     checkers::{
         Analysis, AnalysisError, DataModel, Level, Limits, Settings, Validity, analyze,
+        custom::{doubt_lenient_checker, read_options},
         doubt_detected_level, operation_names, wrong_fail_hint,
     },
     operations::{CutOff, History, ReadOptions},
@@ -130,6 +131,9 @@ pub(super) fn check(flags: &CheckArgs) -> CommandResult<ExitCode> {
 fn check_file(path: &Path, flags: &CheckArgs) -> Result<(Analysis, Option<CutOff>), CheckError> {
     let mut options = ReadOptions::default();
     (options.keys, options.failed_cas) = (flags.keys, flags.failed_cas);
+    if let Some(named) = flags.checker.as_ref().or(flags.model.as_ref()) {
+        options = read_options(named, options);
+    }
     let (history, cut_off) = input::load(path, options)?;
     let refused = |error| {
         let path = path.to_owned();
@@ -189,6 +193,7 @@ fn analyze_with_hint(
     if flags.model.is_none() && flags.consistency.is_none() {
         doubt_detected_level(&mut analysis, history, settings, &limits);
     }
+    doubt_lenient_checker(&mut analysis, history, settings, &limits);
     let end = flags.limit.min(begun.elapsed() + HINT_TIMEOUT);
     let time_left = || end.saturating_sub(begun.elapsed());
     if let Some(hint) = wrong_fail_hint(&analysis, history, settings, &Limits::new(&time_left)) {
@@ -200,7 +205,9 @@ fn analyze_with_hint(
 /// Returns the settings of the workload that wrote a history, unless `--model` asks for others.
 fn recorded_settings(path: &Path, flags: &CheckArgs) -> Result<Option<Settings>, RecordError> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    if name.trim_end_matches(".gz") != HISTORY_FILE {
+    let own = flags.checker.as_ref().or(flags.model.as_ref());
+    let is_custom = own.is_some_and(|it| it.model == DataModel::Custom);
+    if is_custom || name.trim_end_matches(".gz") != HISTORY_FILE {
         return Ok(None);
     }
     let recorded = Record::read(&path.with_file_name(""))?.settings();
@@ -219,7 +226,7 @@ fn settings(
     recorded: Option<Settings>,
     history: &History,
 ) -> Result<Settings, AnalysisError> {
-    let mut settings = match recorded.or_else(|| flags.model.clone()) {
+    let mut settings = match recorded.or(flags.checker.clone()).or(flags.model.clone()) {
         Some(known) => known,
         None => Settings::detect(history)?,
     };

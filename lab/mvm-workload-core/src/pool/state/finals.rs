@@ -36,6 +36,7 @@ impl PoolState {
             .into_iter()
             .map(|send| (send, None));
         let finals = self.generator.final_operations().into_iter();
+        self.note_model_error();
         let (dequeues, reads): (Vec<_>, Vec<_>) =
             finals.partition(|one| one.function == Function::Dequeue);
         let dequeues = dequeues
@@ -118,6 +119,10 @@ impl PoolState {
                 Function::Dequeue => left.push_front(again),
                 // This member may not let clients consume, and nothing is left for it.
                 Function::Drain if self.backlog.has_drained && self.backlog.missing() == 0 => {}
+                // It may have taken effect, and a checker may rely on unique values.
+                Function::Write if is_unknown => {
+                    left.extend(self.generator.draw(0).map(|other| (other, None)));
+                }
                 _ => left.push_back(again),
             }
         }

@@ -81,7 +81,7 @@ fn drive(
             _ => {}
         }
         if let Some(open) = state.invoke(step % 3) {
-            let call = serde_json::from_str(&open.invocation.request(kind)).unwrap();
+            let call = serde_json::from_str(&open.invocation.line()).unwrap();
             state.complete(step % 3, &open, &serve(step, step % 3, &call));
         }
     }
@@ -155,7 +155,7 @@ fn each_mix_can_be_checked_and_only_a_loss_is_suspected() {
             state.is_mixed = true;
             state.generator.set_mix(Mix {
                 load: Load::Normal,
-                ..Mix::draw(kind, seed)
+                ..Mix::draw(&crate::models::Model::of(kind), seed)
             });
             drive(&mut state, kind, |step, _, call| {
                 store.0.retain(|_, _| !(forgets && step == 100));
@@ -175,7 +175,7 @@ fn each_mix_can_be_checked_and_only_a_loss_is_suspected() {
 #[test]
 fn episodes_differ_but_only_during_their_schedules() {
     let (hunt, kind) = (Hunt::new(1), DataModel::Register);
-    let mixes = [(); 60].map(|()| hunt.next_episode().mix(kind));
+    let mixes = [(); 60].map(|()| hunt.next_episode().mix(&crate::models::Model::of(kind)));
     assert_eq!(mixes[0], Mix::default());
     assert!(mixes.iter().any(|mix| mix.load == Load::Idle));
     let is_wanted = |mix: &Mix| mix.factors.get("cas") == Some(&0) && mix.load != Load::Idle;

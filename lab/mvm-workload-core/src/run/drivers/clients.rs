@@ -221,6 +221,13 @@ impl ClientDriver<'_> {
         // `setup` has run again since the records were stored.
         let confirmed = records::confirm_preload(self.run, self.spec, self.pool.launcher()).await;
         confirmed.map_err(|failure| self.cluster.did_not_serve(failure))?;
+        if self.spec.model.custom.is_some() {
+            self.pool.try_model(self.spec.section.setup).await;
+            if self.pool.state().broken.is_some() {
+                // That ends the work, and the check reports it.
+                return std::future::pending().await;
+            }
+        }
         // Branches then share the start of the clients, and the translated code of operations.
         if mvm_clock::is_simulated() {
             self.await_clients(false).await?;

@@ -1,5 +1,6 @@
 //! Registers and strings: rules, findings, small histories against every order, large simulated ones, and recorded ones.
 
+mod custom;
 mod findings;
 mod large;
 mod online;

@@ -3,7 +3,7 @@
 use fastrand::Rng;
 
 use super::*;
-use crate::operations::{Builder, Event, Kind, Value, rename_operations};
+use crate::operations::{Builder, Event, Kind, Value, push_named};
 
 const CLIENTS: usize = 3;
 
@@ -37,12 +37,14 @@ impl System {
     pub(super) fn run(mut self, steps: usize) -> History {
         let mut builder = Builder::default();
         let mut open: [Option<Event>; CLIENTS] = Default::default();
+        let mut push = |event: Event| {
+            let is_poll = event.function == Function::Read;
+            push_named(&mut builder, event, if is_poll { "poll" } else { "send" }).unwrap();
+        };
         for _ in 0..steps {
             let client = self.random.usize(..CLIENTS);
             match open[client].take() {
-                None => builder
-                    .push(open[client].insert(self.invoke(client)).clone())
-                    .unwrap(),
+                None => push(open[client].insert(self.invoke(client)).clone()),
                 Some(event) if event.kind == Kind::Invoke => {
                     let (kind, value) = match event.value.get("from") {
                         Some(from) => (Kind::Ok, self.poll(from.as_int().unwrap())),
@@ -54,7 +56,7 @@ impl System {
                         ..event
                     });
                 }
-                Some(completion) => builder.push(completion).unwrap(),
+                Some(completion) => push(completion),
             }
             if self.random.u8(..6) == 0
                 && let Some(value) = self.delayed.pop()
@@ -62,9 +64,6 @@ impl System {
                 self.append(value);
             }
         }
-        rename_operations(&mut builder, |function| {
-            function_name(DataModel::Stream, function)
-        });
         builder.finish()
     }
 

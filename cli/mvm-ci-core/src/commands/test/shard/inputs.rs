@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 use mvm_machine_core::cache::Cache;
 use mvm_suite::hunt::Hashes;
 use mvm_text::duration::show;
-use mvm_topology::{ClientPlan, PathRole, WorkloadSection};
+use mvm_topology::{PathRole, WorkloadSection};
 
 use crate::{cli::TestArgs, commands::workload::Test};
 
@@ -63,9 +63,8 @@ pub(super) fn hashes(test: &Test, path: &Path, kernel: Option<&Path>, cache: &Ca
             PathRole::Image | PathRole::Script | PathRole::ClientDirectory | PathRole::Unused => {}
         }
     }
-    if let Some(section) = topology.workload.as_ref().and_then(WorkloadSection::client)
-        && let ClientPlan::Program(words) = &section.client
-    {
+    if let Some(section) = topology.workload.as_ref().and_then(WorkloadSection::client) {
+        let words = section.host_words();
         files.extend(words.iter().map(|word| section.folder.join(word)));
     }
     files.extend(test.files.iter().cloned().chain(kernel.map(Path::to_owned)));

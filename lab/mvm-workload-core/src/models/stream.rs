@@ -6,17 +6,67 @@ use std::collections::HashMap;
 
 use mvm_check_core::{
     checkers::DataModel,
-    operations::{Function, Kind, Value},
+    operations::{Event, Function, Kind, Value},
 };
 
-use super::{Generator, Invocation};
-use crate::stream::{Item, Subscriptions, poll_argument, poll_start};
+use super::{Contents, Keys, Model, Unexpected, Verb};
+use crate::{
+    generator::{Generator, Invocation},
+    stream::{Item, Subscriptions, parse_offset, poll_argument, poll_start},
+};
 
-const SEND: Function = Function::Append;
-const POLL: Function = Function::Read;
+const SEND: Verb = Verb {
+    function: Function::Append,
+    name: "send",
+};
+pub(crate) const POLL: Verb = Verb {
+    function: Function::Read,
+    name: "poll",
+};
+
+pub(super) fn model() -> Model {
+    let draw = |generator: &mut Generator, client| Some(generator.send_or_poll(client));
+    Model {
+        keys: Keys {
+            fewest: 1,
+            // A send hides nothing, and subscriptions must last through faults.
+            are_sealed: false,
+            // A client that goes round up to four sorts of change then meets the same sort again.
+            age: |random| 12 << random.u32(0..=4),
+            // Only sends count. This bounds the cost of a subscription from 0.
+            ..Keys::of(2, 1000)
+        },
+        draw_read: Some(|generator, client| Some(generator.poll(client))),
+        read: Some(|key| Invocation::new(POLL, Some(key), poll_argument(0, 0))),
+        observe: Generator::record_stream_result,
+        finals: |generator| match generator.supports(SEND) {
+            true => generator.reads_of_all_keys(),
+            false => Vec::new(),
+        },
+        contents: Contents::Stream,
+        unexpected,
+        has_sessions: true,
+        ..Model::new(DataModel::Stream, &[(POLL, 1), (SEND, 3)], draw)
+    }
+}
+
+fn unexpected(event: &Event) -> Unexpected<'_> {
+    if event.function == SEND.function {
+        let offset = event.value.as_list()?.first()?;
+        return (*offset != Value::Nil && parse_offset(offset).is_none())
+            .then_some((offset, "an offset must be an integer from 0, or null"));
+    }
+    let item = match &event.value {
+        Value::Nil => return None,
+        Value::List(items) => items.iter().find(|item| Item::parse(item).is_none())?,
+        other => other,
+    };
+    let rule = r#"it must list [OFFSET, VALUE], {"gap": N} or {"progress": N}, with integers"#;
+    Some((item, rule))
+}
 
 #[derive(Default)]
-pub(super) struct StreamState {
+pub(crate) struct StreamState {
     subscriptions: Subscriptions,
     /// For each client, the place of the key that it polls, and the number of polls left there.
     focus: HashMap<usize, (usize, u32)>,
@@ -28,7 +78,7 @@ pub(super) struct StreamState {
 
 impl Generator {
     pub(crate) fn is_stream(&self) -> bool {
-        self.kind == DataModel::Stream
+        self.model.contents == Contents::Stream
     }
 
     /// Returns whether any poll has delivered an event.
@@ -42,8 +92,8 @@ impl Generator {
         Some(Invocation::new(POLL, Some(key), argument))
     }
 
-    pub(super) fn send_or_poll(&mut self, client: usize) -> Invocation {
-        if self.choose() == POLL {
+    fn send_or_poll(&mut self, client: usize) -> Invocation {
+        if self.choose() == POLL.function {
             return self.poll(client);
         }
         let mut place = self.place();
@@ -55,7 +105,7 @@ impl Generator {
     }
 
     /// A client sometimes stays with one stream, so that its other subscription falls behind.
-    pub(super) fn poll(&mut self, client: usize) -> Invocation {
+    fn poll(&mut self, client: usize) -> Invocation {
         let (place, left) = match self.streams.focus.get(&client).copied() {
             Some((place, left @ 1..)) if place < self.keys.len() => (place, left - 1),
             _ if self.random.u32(0..100) == 0 => (self.place(), self.random.u32(10..100)),
@@ -70,7 +120,7 @@ impl Generator {
         Invocation::new(POLL, Some(key), argument)
     }
 
-    pub(super) fn record_stream_result(
+    fn record_stream_result(
         &mut self,
         client: usize,
         invocation: &Invocation,
@@ -80,7 +130,7 @@ impl Generator {
         let subscriptions = &mut self.streams.subscriptions;
         subscriptions.record_end(client, end, self.keys.iter().map(|key| key.name.clone()));
         let key = invocation.key.as_ref().unwrap_or(&Value::Nil);
-        if invocation.function == POLL {
+        if invocation.verb() == POLL {
             subscriptions.record_poll(client, key, (end == Kind::Ok).then_some(result));
         } else {
             subscriptions.record_send(key, result);
@@ -99,11 +149,11 @@ impl Generator {
 
     /// Gives an attempt at a final operation of a stream its value or its subscription.
     pub(crate) fn assign_final(&mut self, client: usize, invocation: &mut Invocation) {
-        let (DataModel::Stream, Some(key)) = (self.kind, &invocation.key) else {
+        let (true, Some(key)) = (self.is_stream(), &invocation.key) else {
             return;
         };
         self.streams.last_ordinary_value.get_or_insert(self.values);
-        invocation.value = if invocation.function == POLL {
+        invocation.value = if invocation.verb() == POLL {
             self.streams
                 .subscriptions
                 .seek(client, key, poll_start(&invocation.value))
@@ -148,7 +198,7 @@ mod tests {
     fn a_send_goes_to_the_stream_with_its_aged_data() {
         let mut generator = Generator::new(DataModel::Stream, 1);
         generator.mix.age = 24;
-        let sends = (0..200).map(|_| generator.next(0));
+        let sends = (0..200).map(|_| generator.draw(0).unwrap());
         let keys = Vec::from_iter(sends.filter(|it| !it.is_read()).map(|it| it.key));
         assert!(keys.starts_with(&keys[24..]) && !keys.starts_with(&keys[1..]));
     }

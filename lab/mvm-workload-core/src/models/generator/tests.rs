@@ -18,22 +18,13 @@ fn a_seed_makes_the_same_operations_again() {
     for kind in KINDS {
         let ask = |seed| {
             let mut generator = Generator::new(kind, seed);
-            let invocation = (0..100).map(|number| generator.next(number % 3).line());
+            let invocation = (0..100).map(|number| generator.draw(number % 3).unwrap().line());
             invocation.collect::<Vec<_>>()
         };
         assert_eq!(ask(7), ask(7));
         if kind != DataModel::Lock {
             assert_ne!(ask(7), ask(8), "{kind:?}");
         }
-    }
-}
-
-#[test]
-fn without_a_mix_transactions_are_drawn_as_in_earlier_releases() {
-    let [mut new, mut old] = [(); 2].map(|()| Generator::new(DataModel::RwRegister, 1));
-    for _ in 0..50 {
-        let (key, f) = (old.use_key(), if old.random.bool() { "w" } else { "r" });
-        assert_eq!(new.part().as_list().unwrap()[..2], [Value::text(f), key]);
     }
 }
 
@@ -47,7 +38,7 @@ fn a_sealed_key_is_overwritten_only_at_its_age() {
     });
     let ages = (0..1000).filter_map(|_| {
         generator.seal();
-        let key = generator.next(0).key;
+        let key = generator.draw(0).unwrap().key;
         Some(generator.values - last.insert(key, generator.values)?)
     });
     assert_eq!(ages.min(), Some(32));
@@ -59,7 +50,7 @@ fn values_are_unique_keys_skewed_and_all_read_in_the_end() {
     let mut generator = Generator::new(DataModel::Register, 1);
     let (mut written, mut keys) = (HashSet::new(), Vec::new());
     for _ in 0..5000 {
-        let invocation = generator.next(0);
+        let invocation = generator.draw(0).unwrap();
         if invocation.function == Function::Write {
             assert!(written.insert(invocation.value.clone()), "{invocation:?}");
         }
@@ -84,7 +75,14 @@ fn only_lists_are_still_written_after_they_were_sealed() {
     ] {
         let mut generator = Generator::new(kind, 1);
         let writes = |generator: &mut Generator| {
-            (0..100).any(|_| generator.next(0).line().replace(' ', "").contains(write))
+            (0..100).any(|_| {
+                generator
+                    .draw(0)
+                    .unwrap()
+                    .line()
+                    .replace(' ', "")
+                    .contains(write)
+            })
         };
         assert!(writes(&mut generator));
         generator.seal();
@@ -97,7 +95,7 @@ fn a_key_with_unknown_writes_is_given_up() {
     let mut generator = Generator::new(DataModel::Register, 1);
     let key = generator.keys[0].name.clone();
     let write = Invocation::new(Function::Write, Some(key.clone()), Value::Int(1));
-    for _ in 0..UNKNOWN_MAX {
+    for _ in 0..generator.model.keys.unknown_max {
         generator.record_completion(0, &write, Kind::Info, &Value::Nil);
     }
     assert_ne!(generator.keys[0].name, key);
@@ -109,7 +107,7 @@ fn a_queue_stays_short_and_in_use() {
     let mut generator = Generator::new(DataModel::Queue, 1);
     let (mut queue, mut enqueued) = (Vec::new(), 0);
     for number in 0..100_000 {
-        let invocation = generator.next(0);
+        let invocation = generator.draw(0).unwrap();
         let answer = match invocation.function {
             // Some enqueues have an unknown outcome and never take effect.
             Function::Enqueue if number % 10 == 0 => {
@@ -151,7 +149,7 @@ fn what_is_left_in_a_queue_is_taken_out_one_by_one() {
 fn sealed_keys_are_read_and_never_written_again() {
     let mut generator = Generator::new(DataModel::Set, 1);
     let keys = |generator: &mut Generator| {
-        HashSet::<_>::from_iter((0..100).map(|_| generator.next(0).key))
+        HashSet::<_>::from_iter((0..100).map(|_| generator.draw(0).unwrap().key))
     };
     let before = keys(&mut generator);
     generator.seal();
@@ -163,11 +161,11 @@ fn sealed_keys_are_read_and_never_written_again() {
 #[test]
 fn a_lock_that_is_held_is_given_back() {
     let mut generator = Generator::new(DataModel::Lock, 1);
-    let acquire = generator.next(2);
+    let acquire = generator.draw(2).unwrap();
     generator.record_completion(2, &acquire, Kind::Ok, &Value::Int(5));
     assert!(generator.hold(2).is_some() && generator.hold(1).is_none());
-    assert_eq!(generator.next(1).function, Function::Acquire);
-    let release = generator.next(2);
+    assert_eq!(generator.draw(1).unwrap().function, Function::Acquire);
+    let release = generator.draw(2).unwrap();
     assert_eq!(
         (release.function, release.key),
         (Function::Release, acquire.key)
@@ -185,7 +183,7 @@ fn a_mutex_that_may_stay_held_is_replaced_and_still_tried() {
         let stuck = Invocation::new(function, Some(Value::text("k1")), Value::Nil);
         generator.record_completion(0, &stuck, end, &Value::Nil);
         let tries = (0..200)
-            .filter(|_| generator.next(0).key == stuck.key)
+            .filter(|_| generator.draw(0).unwrap().key == stuck.key)
             .count();
         assert!((1..40).contains(&tries), "{tries}");
     }

@@ -1,0 +1,166 @@
+//! The trial of a user's model: one client runs alone, before any fault. With neither concurrency
+//! nor faults, a wrong result is as likely to be the model's as the system's.
+
+use std::time::Duration;
+
+use mvm_check_core::checkers::{
+    Limits, Validity, analyze,
+    custom::{Falsified, falsify},
+};
+use mvm_clock::Instant;
+use mvm_text::{duration::show, quoted};
+use mvm_verdict::{Code, Evidence};
+
+use super::{ClientPool, PoolState, check_timeout, launcher::is_unsupported};
+use crate::{
+    checker::HistorySnapshot,
+    generator::Invocation,
+    protocol::{Answer, Completion},
+};
+
+/// The client runs so many operations: the first number at least, and the second if they are quick.
+const OPERATIONS: [u64; 2] = [60, 300];
+const TIME: Duration = Duration::from_secs(4);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
+/// So many responses of `fail` without an error are a mistake of the client.
+const REFUSALS_MAX: u32 = 3;
+
+/// After so many errors, the next client takes over, since this one's server may be a replica.
+const ERRORS_MAX: u32 = 5;
+
+/// The state of the trial.
+#[derive(Default)]
+pub(super) struct Solo {
+    /// The client that runs.
+    pub(super) client: usize,
+    errors: u32,
+    refusals: u32,
+    /// The number of clients that lack an operation.
+    lacking: usize,
+    /// A kind of response that would leave operations unchecked.
+    mistake: Option<String>,
+}
+
+impl Solo {
+    /// Takes a response to an ordinary operation. The clients below `writers` may take over.
+    pub(super) fn observe(&mut self, invocation: &Invocation, answer: &Answer, writers: usize) {
+        // Alone, a transaction has hardly any conflict, so these are refusals because of the data.
+        self.refusals += u32::from(answer.end == Completion::Fail && answer.is_served());
+        self.errors += u32::from(!answer.is_served());
+        self.lacking += usize::from(is_unsupported(answer));
+        if self.errors >= ERRORS_MAX || is_unsupported(answer) {
+            (self.client, self.errors) = ((self.client + 1) % writers, 0);
+        }
+        let name = quoted(invocation.name);
+        if self.lacking >= writers {
+            let why = format!("the client does not support {name}, which the model draws");
+            self.mistake.get_or_insert(why);
+        } else if self.refusals >= REFUSALS_MAX {
+            self.mistake.get_or_insert(format!(
+                r#"the client responds to {name} with "fail" and no error, which no model sees; if the system refuses because of its data, respond with "ok" and a value that says so"#
+            ));
+        }
+    }
+}
+
+impl ClientPool<'_> {
+    /// Runs the trial, with final reads, and leaves the clients waiting. A problem invalidates
+    /// the history, so that no later check blames the system for it.
+    pub(crate) async fn try_model(&self, allowed: Duration) {
+        self.state().solo = Some(Solo::default());
+        self.begin();
+        let is_complete = self.run_alone(allowed).await;
+        self.pause();
+        let (snapshot, mistake, unserved) = self.change(|state| {
+            state.finals_from = None;
+            let mistake = state.solo.take().and_then(|solo| solo.mistake);
+            let snapshot = state.checker.snapshot(is_complete);
+            (
+                snapshot,
+                mistake,
+                state.errors.values().next_back().cloned(),
+            )
+        });
+        let limit = check_timeout(CHECK_TIMEOUT);
+        let checked = mvm_clock::blocking(move || examine(snapshot, is_complete, limit)).await;
+        let checked = checked.map_err(|error| Evidence::new(Code::LabError, error.to_string()));
+        let result = match (checked.and_then(|checked| checked), mistake) {
+            (Ok(()), Some(mistake)) => Err(Evidence::new(Code::ClientError, mistake)),
+            (Ok(()), None) if !is_complete => {
+                let why = format!(
+                    "one client did not get through the model's operations within {}: {}",
+                    show(allowed),
+                    unserved.as_deref().unwrap_or("they were too slow")
+                );
+                Err(self
+                    .state()
+                    .died
+                    .clone()
+                    .unwrap_or(Evidence::new(Code::NotReady, why)))
+            }
+            (result, _) => result,
+        };
+        if let Err(problem) = result {
+            self.change(|state| _ = state.broken.get_or_insert(problem));
+        }
+    }
+
+    /// Returns whether the client has done enough, and has then read everything.
+    async fn run_alone(&self, allowed: Duration) -> bool {
+        let began = Instant::now();
+        let is_lost = |state: &PoolState| {
+            state.is_decided() || state.solo.as_ref().is_some_and(|it| it.mistake.is_some())
+        };
+        let is_done = |state: &PoolState| {
+            let count = state.coverage.succeeded();
+            let has_all = state.coverage.missing_operations().is_empty();
+            count >= OPERATIONS[1] || count >= OPERATIONS[0] && has_all && began.elapsed() >= TIME
+        };
+        let is_over = self
+            .within(allowed, |state| is_done(state) || is_lost(state))
+            .await;
+        if !is_over || is_lost(&self.state()) {
+            return false;
+        }
+        tokio::select! {
+            biased;
+            () = self.until(is_lost) => false,
+            has_read = self.read_all(began, allowed) => has_read,
+        }
+    }
+}
+
+/// Requires the history to be valid, and one with a false result not to be.
+fn examine(snapshot: HistorySnapshot, is_complete: bool, limit: Duration) -> Result<(), Evidence> {
+    let began = std::time::Instant::now();
+    let left = || limit.saturating_sub(began.elapsed());
+    let limits = Limits::new(&left);
+    let unchecked = |why: String| Evidence::new(Code::Unchecked, why);
+    let (history, settings) = (snapshot.into_parts()).map_err(|it| unchecked(it.to_string()))?;
+    let analysis = analyze(&history, &settings, &limits).map_err(|it| unchecked(it.to_string()))?;
+    match analysis.validity() {
+        Validity::Invalid => {
+            let summary = analysis.summary();
+            let why = format!(
+                "either the model or the system and its client are wrong: with one client and no \
+                 fault, {summary}"
+            );
+            return Err(Evidence {
+                details: analysis.explanation(),
+                ..Evidence::new(Code::ModelDisagrees, why)
+            });
+        }
+        _ if !is_complete => return Ok(()),
+        Validity::Unknown => return Err(unchecked(analysis.summary())),
+        Validity::Valid => {}
+    }
+    let why = match falsify(&history, &settings, &limits) {
+        Falsified::Rejected => return Ok(()),
+        Falsified::Accepted(count) => format!("it accepts each of {count} false results"),
+        Falsified::Constant => {
+            "each operation always had the same result; also draw some that are refused".to_owned()
+        }
+    };
+    let why = format!("the model or checker tests nothing: {why}");
+    Err(Evidence::new(Code::NothingTested, why))
+}
