@@ -24,8 +24,10 @@ const TIME: Duration = Duration::from_secs(4);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 /// So many responses of `fail` without an error are a mistake of the client.
 const REFUSALS_MAX: u32 = 3;
+/// And so are more failures with an error, once a server has taken a change.
+const FAILURES_MAX: usize = 15;
 
-/// After so many errors, the next client takes over, since this one's server may be a replica.
+/// After so many errors without a change, the next client takes over, since this one's server may be a replica.
 const ERRORS_MAX: u32 = 5;
 
 /// The state of the trial.
@@ -35,6 +37,8 @@ pub(super) struct Solo {
     pub(super) client: usize,
     errors: u32,
     refusals: u32,
+    /// The number of failures with an error since the first change; `None` before that.
+    failures: Option<usize>,
     /// The number of clients that lack an operation.
     lacking: usize,
     /// A kind of response that would leave operations unchecked.
@@ -46,18 +50,27 @@ impl Solo {
     pub(super) fn observe(&mut self, invocation: &Invocation, answer: &Answer, writers: usize) {
         // Alone, a transaction has hardly any conflict, so these are refusals because of the data.
         self.refusals += u32::from(answer.end == Completion::Fail && answer.is_served());
-        self.errors += u32::from(!answer.is_served());
+        self.errors += u32::from(!answer.is_served() && self.failures.is_none());
         self.lacking += usize::from(is_unsupported(answer));
         if self.errors >= ERRORS_MAX || is_unsupported(answer) {
             (self.client, self.errors) = ((self.client + 1) % writers, 0);
+        }
+        match (answer.end, &mut self.failures) {
+            (Completion::Ok, failures @ None) if !invocation.is_read() => *failures = Some(0),
+            (Completion::Fail, Some(failures)) => *failures += 1,
+            _ => {}
         }
         let name = quoted(invocation.name);
         if self.lacking >= writers {
             let why = format!("the client does not support {name}, which the model draws");
             self.mistake.get_or_insert(why);
-        } else if self.refusals >= REFUSALS_MAX {
+        } else if self.refusals >= REFUSALS_MAX || self.failures > Some(FAILURES_MAX) {
+            let error = answer
+                .error
+                .as_deref()
+                .map_or("no error".into(), |it| quoted(it).to_string());
             self.mistake.get_or_insert(format!(
-                r#"the client responds to {name} with "fail" and no error, which no model sees; if the system refuses because of its data, respond with "ok" and a value that says so"#
+                r#"without any fault, the client keeps responding to {name} with "fail" and {error}, which no model sees; if the system refuses because of its data, respond with "ok" and a value that says so"#
             ));
         }
     }
@@ -65,8 +78,13 @@ impl Solo {
 
 impl ClientPool<'_> {
     /// Runs the trial, with final reads, and leaves the clients waiting. A problem invalidates
-    /// the history, so that no later check blames the system for it.
-    pub(crate) async fn try_model(&self, allowed: Duration) {
+    /// the history, so that no later check blames the system for it. The topology may allow a
+    /// model that seems to test nothing.
+    pub(crate) async fn try_model(
+        &self,
+        allowed: Duration,
+        is_excused: impl Fn(&Evidence) -> bool,
+    ) {
         self.state().solo = Some(Solo::default());
         self.begin();
         let is_complete = self.run_alone(allowed).await;
@@ -84,7 +102,9 @@ impl ClientPool<'_> {
         let limit = check_timeout(CHECK_TIMEOUT);
         let checked = mvm_clock::blocking(move || examine(snapshot, is_complete, limit)).await;
         let checked = checked.map_err(|error| Evidence::new(Code::LabError, error.to_string()));
-        let result = match (checked.and_then(|checked| checked), mistake) {
+        let checked = checked.and_then(|checked| checked);
+        let checked = checked.or_else(|it| if is_excused(&it) { Ok(()) } else { Err(it) });
+        let result = match (checked, mistake) {
             (Ok(()), Some(mistake)) => Err(Evidence::new(Code::ClientError, mistake)),
             (Ok(()), None) if !is_complete => {
                 let why = format!(

@@ -7,7 +7,9 @@ A request is `[METHOD, ARGUMENT, ...]` for `Host`, and its response `{"Ok": VALU
 from __future__ import annotations
 
 import collections
+import contextlib
 import dataclasses
+import enum
 import faulthandler
 import inspect
 import json
@@ -18,6 +20,7 @@ import sys
 import traceback
 import types
 from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
 from typing import Any
 
 MODULE = "__model__"
@@ -31,6 +34,13 @@ SURVEY_KEYS, KEY_DRAWS = 20, 150
 # The final reads of a key are complete once so many draws bring no new one.
 READ_DRAWS, FINAL_READS_MAX = 60, 200
 FINAL_CHANGES = 5
+
+# Histories keep larger integers as strings or floats.
+INTEGERS = range(-(2**63), 2**63)
+IMPURE = (
+    "equal states gave different outcomes; a method must not depend on the order of a dict or a set, "
+    "on attributes of the class, on globals, on the time or on random numbers"
+)
 
 Operation = tuple[str, Any]
 
@@ -72,6 +82,10 @@ def key_of(state: bytes, is_loose: bool = False) -> object:
 
 def matches(expected: Any, actual: Any) -> bool:
     """Compares a model's result with JSON."""
+    if isinstance(expected, enum.Enum):
+        return matches(expected.value, actual)
+    if type(expected) is int and expected not in INTEGERS:
+        return actual in (str(expected), float(expected))
     if expected is None or isinstance(expected, (int, float, str)):
         return bool(expected == actual)
     if expected is ...:
@@ -81,16 +95,22 @@ def matches(expected: Any, actual: Any) -> bool:
         if not isinstance(actual, dict) or set(names) != set(actual):
             return False
         return all(matches(item, actual[name]) for name, item in zip(names, expected.values()))
-    if isinstance(expected, (list, tuple, collections.deque, set, frozenset)):
+    if isinstance(expected, (list, tuple, collections.deque, AbstractSet)):
         if not isinstance(actual, list) or len(actual) != len(expected):
             return False
-        if isinstance(expected, (set, frozenset)):
+        if isinstance(expected, AbstractSet):
             table = [[matches(item, other) for other in actual] for item in expected]
             return all(map(any, table)) and all(map(any, zip(*table)))
         return all(map(matches, expected, actual))
     if dataclasses.is_dataclass(expected):
         return matches(vars(expected), actual)
     raise ModelError(f"a result must be like JSON, a set or `...`, but it has {expected!r}")
+
+
+def small_integer(digits: str) -> int:
+    if int(digits) not in INTEGERS:
+        raise ModelError(f"draw returned {digits}, which needs more than 64 bits with its sign; make it a string")
+    return int(digits)
 
 
 def shown(value: Any) -> str:
@@ -109,13 +129,15 @@ class Method:
     def __init__(self, function: types.FunctionType) -> None:
         self.function = function
         self.line: int = inspect.unwrap(function).__code__.co_firstlineno
-        names = list(inspect.signature(function).parameters)[1:]
+        parameters = list(inspect.signature(function).parameters.values())[1:]
+        names = [parameter.name for parameter in parameters]
+        self.needs_value = any(it.default is it.empty and it.name != "choose" for it in parameters)
         self.chooses = "choose" in names
         self.parameters = [name for name in names if name != "choose"]
 
     def arguments(self, value: Any) -> dict[str, Any]:
         names = self.parameters
-        if not names:
+        if not names or (value is None and not self.needs_value):
             return {}
         if len(names) == 1 or not isinstance(value, (dict, list)):
             return {names[0]: value}
@@ -141,6 +163,8 @@ class Method:
             else:
                 scripts.extend([*taken, other] for other in range(1, len(listed)))
                 taken.append(0)
+            if taken[-1] >= len(listed):
+                raise ModelError(IMPURE)
             return listed[taken[-1]]
 
         for _ in range(OUTCOMES_MAX):
@@ -189,8 +213,9 @@ class Host:
         self.line = min((method.line for method in self.methods.values()), default=1)
         keys = getattr(self.model, "keys", 0)
         if type(keys) is not int or not 0 <= keys <= 20:
-            raise ModelError("keys must be the number of objects in use at a time, from 1 to 20")
+            raise ModelError("keys must be the number of objects in use at a time, from 1 to 20; no operation has that name")
         self.initial = pickle.dumps(self.model())
+        self.surroundings, self.step_count = self.outside(), 0
         return {"keys": keys, "lines": {name: method.line for name, method in self.methods.items()}}
 
     def outcomes(self, state: bytes, name: str, value: Any) -> list[tuple[Any, bytes]]:
@@ -199,6 +224,25 @@ class Host:
             return [(..., state)]
         self.line, self.operation = method.line, (name, value)
         return method.outcomes(state, value)
+
+    def outside(self) -> dict[str, bytes]:
+        """Returns the data that no method may change, since it is not part of a state."""
+        found = {"the module random": pickle.dumps(random.getstate())}
+        for owner in (sys.modules[MODULE], *self.model.__mro__[:-1]):
+            for name, value in vars(owner).items():
+                if not name.startswith("__"):
+                    with contextlib.suppress(Exception):
+                        found[name] = pickle.dumps(value)
+        return found
+
+    def check_outside(self) -> None:
+        for name, value in self.outside().items():
+            if self.surroundings.get(name) != value:
+                self.operation = None
+                raise ModelError(
+                    f"a method has changed {name}, which is outside self; set the state in __init__, and not on the "
+                    "class or in globals, and take the parameter choose instead of random numbers"
+                )
 
     def describe(self, error: BaseException) -> str:
         """Returns the message for an exception, with its place in the model."""
@@ -248,6 +292,9 @@ class Host:
     def step(self, state: int, calls: list[int]) -> list[list[int]]:
         results = [self.successors(self.states[state], call) for call in calls]
         self.steps[state].update(zip(calls, results))
+        self.step_count += 1
+        if self.step_count & (self.step_count - 1) == 0:
+            self.check_outside()
         if self.repeats_left > 0:
             self.repeats_left -= len(calls)
             self.compare(self.states[state], dict(zip(calls, results)))
@@ -255,16 +302,15 @@ class Host:
 
     def compare(self, state: bytes, steps: dict[int, list[int]]) -> None:
         if any(self.successors(state, call) != states for call, states in steps.items()):
-            raise ModelError(
-                "equal states gave different outcomes; a method must not depend on the order of a dict or "
-                "a set, on attributes of the class, on globals, on the time or on random numbers"
-            )
+            raise ModelError(IMPURE)
 
     def confirm(self) -> bool:
         """Compares a twin with the form that the search has used. Returns whether it was the last."""
         if self.twins:
             number, twin = self.twins.pop()
             self.compare(twin, self.steps[number])
+        if not self.twins:
+            self.check_outside()
         return not self.twins
 
     def explain(self, state: int, call: int) -> tuple[str, list[str]]:
@@ -285,17 +331,19 @@ class Host:
         drawn = (drawn, None) if isinstance(drawn, str) else drawn
         if not (isinstance(drawn, (tuple, list)) and len(drawn) == 2 and isinstance(drawn[0], str)):
             raise ModelError(f"draw must return a name, or a name and a value, but it returned {drawn!r}")
-        return drawn[0], json.loads(json.dumps(drawn[1], allow_nan=False))
+        return drawn[0], json.loads(json.dumps(drawn[1], allow_nan=False), parse_int=small_integer)
 
     def survey(self) -> dict[str, bool]:
         """Runs the model alone. Returns the operations that it draws, and whether each only reads."""
         numbers = random.Random(0)
         operations: dict[str, bool] = {}
+        results = collections.defaultdict[str, set[str]](set)
         for _ in range(SURVEY_KEYS):
             state = self.initial
             for _ in range(KEY_DRAWS):
                 name, value = self.draw_in(state, numbers)
-                _, after = numbers.choice(self.outcomes(state, name, value) or [(None, state)])
+                result, after = numbers.choice(self.outcomes(state, name, value) or [(None, state)])
+                results[name].add(repr(result))
                 is_same = after == state or key_of(after, is_loose=True) == key_of(state, is_loose=True)
                 has_rule = name.replace("-", "_") in self.methods
                 operations[name], state = operations.get(name, has_rule) and is_same, after
@@ -303,6 +351,16 @@ class Host:
         if declared is None and not any(operations.values()):
             raise ModelError("no operation only reads, so a loss may stay unseen; name them in reads, or set reads = []")
         declared = [declared] if isinstance(declared, str) else declared or []
+        self.operation = None
+        for name in sorted({*declared} - {*operations}):
+            raise ModelError(f"reads has {name!r}, which draw never returns")
+        for name, only_reads in operations.items():
+            if only_reads and len(results[name]) == 1 and name not in declared:
+                self.line = self.methods[name.replace("-", "_")].line
+                raise ModelError(
+                    f"{name} never changes self, and always has the same result; if it is a read, name it in "
+                    "reads, and otherwise draw values that exist"
+                )
         return {name: only_reads or name in declared for name, only_reads in operations.items()}
 
     def prepare(self, reads: list[str]) -> None:

@@ -123,6 +123,36 @@ fn results_and_unknown_outcomes_are_checked() {
 }
 
 #[test]
+fn state_outside_the_model_and_large_numbers_give_no_false_alarm() {
+    let model = |add| {
+        format!(
+            "import random\nclass Model:\n def __init__(self): self.n = 2**63 - 1\n items = []\n def add(self, by=1): {add}\n def get(self): return self.n"
+        )
+    };
+    let operations = "ok add null null; ok get null 9223372036854775808";
+    for (add, expected) in [
+        ("self.n += by", "valid: "),
+        ("self.items.append(by)", "has changed items"),
+        (
+            "self.n += int(random.random())",
+            "has changed the module random",
+        ),
+    ] {
+        expect(&report(model(add), operations), &[expected]);
+    }
+}
+
+#[test]
+fn a_model_that_accepts_any_result_is_unknown() {
+    let operations = Vec::from_iter((0..12).map(|number| format!("ok get null {number}")));
+    let said = report(
+        "class Model:\n def get(self): return ...",
+        &operations.join("; "),
+    );
+    expect(&said, &["unknown", "tests nothing"]);
+}
+
+#[test]
 fn a_model_may_choose_and_leave_parts_open() {
     let model = "class Model:
     def __init__(self): self.free = {1, 2}
@@ -177,7 +207,7 @@ fn a_broken_model_is_unknown_with_its_file_and_line() {
         (
             "\n    def __init__(self) -> None:\n        self.",
             "\n\n    ",
-            "on attributes of the class",
+            "has changed guests, which is outside self",
         ),
         ("def cancel", "def cancel(", "model.py:22: SyntaxError"),
         ("class Model", "class Seats", "a class named Model"),
@@ -219,9 +249,18 @@ fn a_checker_gives_its_verdict_as_json() {
                  == e['process'] for e in map(json.loads, open(sys.argv[1])) if e['type'] == 'ok')}))";
     let rejects =
         r#"print('{"valid": false, "reason": "odd", "indexes": [3]}'); raise SystemExit(1)"#;
+    let bound = exact.replace("== e['process']", "< 1000");
+    for program in [exact, &bound] {
+        let words = ["python3", "-S", "-c", program].map(str::to_owned).into();
+        let folder = PathBuf::new();
+        let checker = CustomChecker::Program(Arc::new(CheckerCommand { words, folder }));
+        assert_eq!(
+            check(&history, &checker.settings()).to_string(),
+            "valid: 12 operations\n"
+        );
+    }
     for (program, expected) in [
-        (exact, &["valid: "][..]),
-        (rejects, &["invalid", "did count, and got 1", "odd"]),
+        (rejects, &["invalid", "did count, and got 1", "odd"][..]),
         (
             "1 / 0",
             &["unknown", "exit code 1", "line 1", "ZeroDivisionError"],
@@ -238,7 +277,10 @@ fn a_checker_gives_its_verdict_as_json() {
             r#"print('{"valid": null, "reason": "hard"}')"#,
             &["unknown", "hard"],
         ),
-        (r#"print('{"valid": true}')"#, &["unknown", "tests nothing"]),
+        (
+            r#"print('{"valid": true}')"#,
+            &["valid: ", "warning: no falsification"],
+        ),
     ] {
         let words = ["python3", "-S", "-c", program].map(str::to_owned).into();
         let folder = PathBuf::new();
@@ -270,6 +312,13 @@ fn a_model_that_would_leave_something_untested_is_refused() {
             "        self.guests = {}; return sorted(",
             "no operation only reads",
         ),
+        (
+            r#"("cancel", seat)"#,
+            r#"("cancel", -unique)"#,
+            "cancel never changes self",
+        ),
+        ("keys = 3", "reads = ['list']", "reads has 'list'"),
+        ("\"guest\": unique", "\"guest\": 2**63", "make it a string"),
         ("def draw", "def _draw", "needs a method draw"),
     ] {
         expect(&load(&SEATS.replace(from, to)).unwrap_err(), &[expected]);
@@ -283,7 +332,7 @@ fn draws_follow_the_seed_and_the_state_and_finals_read_what_is_there() {
     def __init__(self): self.files = {}
     def draw(self, random, unique):
         return ('stat', random.choice(sorted(self.files))) if self.files and random.random() < 0.5 else ('create', unique)
-    def create(self, name): self.files[name] = 0
+    def create(self, name): self.files[name] = name
     def stat(self, name): return self.files.get(name)",
     );
     let run = |seed| {

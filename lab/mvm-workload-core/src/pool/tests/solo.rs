@@ -23,7 +23,7 @@ for line in sys.stdin:
     print(json.dumps(answer), flush=True)
 "#;
 
-async fn trial(model: &str, client: &str) -> Result<(), (Code, String)> {
+async fn trial(model: &str, client: &str, is_lenient: bool) -> Result<(), (Code, String)> {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("client.py"), client).unwrap();
     std::fs::write(folder.path().join("model.py"), model).unwrap();
@@ -33,7 +33,7 @@ async fn trial(model: &str, client: &str) -> Result<(), (Code, String)> {
     let pool = ClientPool::new(launcher(&spec, folder.path()), 1, Instant::now()).unwrap();
     tokio::select! {
         biased;
-        () = pool.try_model(TIMEOUT) => {}
+        () = pool.try_model(TIMEOUT, |_| is_lenient) => {}
         never = pool.run(observer.unwrap()) => match never {},
     }
     let problem = pool.state().broken.clone();
@@ -43,20 +43,28 @@ async fn trial(model: &str, client: &str) -> Result<(), (Code, String)> {
 /// Each client has a total of its own, so this also shows that only one has run.
 #[tokio::test]
 async fn a_right_model_passes_its_trial() {
-    assert_eq!(trial(MODEL, CLIENT).await, Ok(()));
+    assert_eq!(trial(MODEL, CLIENT, false).await, Ok(()));
+    let open = MODEL.replace("return self.sum", "return ...\n    reads = 'total'");
+    assert_eq!(trial(&open, CLIENT, true).await, Ok(()));
 }
 
 #[tokio::test]
 async fn a_wrong_model_or_client_is_not_blamed_on_the_system() {
     let refuses = "total += call[\"value\"]; answer = {'type': 'fail'}; total = 0";
+    let quota = "total, answer = (total + 2, answer) if total < 4 else (total, {'type': 'fail', 'error': 'full'})";
     let cases = [
+        (
+            ("total += call[\"value\"]", quota),
+            Code::ClientError,
+            "\"fail\" and \"full\"",
+        ),
         (
             ("+= amount", "+= 3"),
             Code::ModelDisagrees,
             ": the model returns ",
         ),
         (
-            ("return self.sum", "return ..."),
+            ("return self.sum", "return ...\n    reads = 'total'"),
             Code::NothingTested,
             "accepts each of",
         ),
@@ -75,7 +83,7 @@ async fn a_wrong_model_or_client_is_not_blamed_on_the_system() {
         ),
     ];
     for ((from, to), code, words) in cases {
-        let result = trial(&MODEL.replace(from, to), &CLIENT.replace(from, to)).await;
+        let result = trial(&MODEL.replace(from, to), &CLIENT.replace(from, to), false).await;
         let (actual, message) = result.unwrap_err();
         assert!(
             actual == code && message.contains(words),

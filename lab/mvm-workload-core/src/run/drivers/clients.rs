@@ -10,7 +10,7 @@ use mvm_lab_core::{
     scenario::{Failure, Outcome, Run},
 };
 use mvm_text::{counted, duration::show};
-use mvm_verdict::{Code, Verdict};
+use mvm_verdict::{Code, Evidence, Level, Verdict};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
@@ -222,7 +222,12 @@ impl ClientDriver<'_> {
         let confirmed = records::confirm_preload(self.run, self.spec, self.pool.launcher()).await;
         confirmed.map_err(|failure| self.cluster.did_not_serve(failure))?;
         if self.spec.model.custom.is_some() {
-            self.pool.try_model(self.spec.section.setup).await;
+            let is_allowed = |it: &Evidence| {
+                it.code == Code::NothingTested && self.run.level(it) == Level::Allow
+            };
+            self.pool
+                .try_model(self.spec.section.setup, is_allowed)
+                .await;
             if self.pool.state().broken.is_some() {
                 // That ends the work, and the check reports it.
                 return std::future::pending().await;
