@@ -85,9 +85,4 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 def pytest_enter_pdb() -> None:
     for run in _runs.values():
-        run.set_at_breakpoint(True)
-
-
-def pytest_leave_pdb() -> None:
-    for run in _runs.values():
-        run.set_at_breakpoint(False)
+        run.lift_time_limit()

@@ -103,11 +103,11 @@ class Run:
                 self._summary = f"mvm-ci ended with status {status} and no verdict\n{self._log}".strip()
                 self._log = ""
 
-    def set_at_breakpoint(self, is_stopped: bool) -> None:
-        """Pauses or continues the test's time limit."""
+    def lift_time_limit(self) -> None:
+        """Lasts until the test ends, because no hook reports when the debugger stops again."""
         if self._process is not None:
             with suppress(MachineError):
-                self._engine.tell("test", {"at_breakpoint": is_stopped})
+                self._engine.tell("test", {"at_breakpoint": True})
 
     @staticmethod
     def trim(error: BaseException) -> None:
