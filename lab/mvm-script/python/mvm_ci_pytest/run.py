@@ -28,6 +28,8 @@ from mvm_ci_driver.log import describe
 
 # The name of a run directory also has a time and a process id, and must fit into 255 bytes.
 NAME_LENGTH_MAX = 100
+# How long an interrupted process may take to end its machines and write its report.
+STOP_SECONDS = 30
 
 
 class Run:
@@ -81,6 +83,7 @@ class Run:
                 stderr=None if is_live else self._stderr,
                 start_new_session=True,
             )
+        self._resources.callback(stop, self._process)
 
     def end(self) -> None:
         """Reports how the test ended, and waits until the machines are gone and the verdict is in."""
@@ -205,6 +208,16 @@ def program() -> str:
     if printed.split()[1:2] != [version]:
         raise SetupError(f"the Python module has version {version}, but {path} is {printed}; install the wheel again")
     return str(Path(path).absolute())
+
+
+def stop(process: subprocess.Popen[bytes]) -> None:
+    """Ends and reaps a process that still runs, as after pytest-timeout has interrupted the wait."""
+    process.terminate()
+    try:
+        process.wait(STOP_SECONDS)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()
 
 
 def read(file: IO[bytes]) -> str:
