@@ -4,7 +4,7 @@ import sys
 import time
 from contextlib import contextmanager
 from enum import IntEnum
-from typing import Any, Dict, Iterator, Optional
+from typing import Any, Dict, Iterator, Optional, Tuple, Type
 
 from mvm_ci_driver import evidence
 from mvm_ci_driver.engine import Engine
@@ -21,6 +21,8 @@ class Logger:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._depth = 0
+        # The exceptions that leave a subtest without failing it. The pytest plugin sets them.
+        self._skips: Tuple[Type[BaseException], ...] = ()
         self.log_level = LogLevel.DEBUG
 
     def set_log_level(self, level: LogLevel) -> None:
@@ -76,7 +78,8 @@ class Logger:
             yield
         except BaseException as error:
             is_exit = isinstance(error, SystemExit) and error.code in (None, 0)
-            self._ended(name, None if is_exit else evidence.report(error, describe(error)))
+            is_failure = not is_exit and not isinstance(error, self._skips)
+            self._ended(name, evidence.report(error, describe(error)) if is_failure else None)
             raise
         self._ended(name, None)
 

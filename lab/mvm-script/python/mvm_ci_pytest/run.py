@@ -19,6 +19,7 @@ from importlib.metadata import distribution
 from pathlib import Path
 from traceback import format_list
 from typing import IO, Any
+from unittest import SkipTest
 
 import pytest
 from mvm_ci import Lab, MachineError, RequestedAssertionFailed
@@ -30,6 +31,8 @@ from mvm_ci_driver.log import describe
 NAME_LENGTH_MAX = 100
 # How long an interrupted process may take to end its machines and write its report.
 STOP_SECONDS = 30
+# A test that ends with one of these claims nothing, so the run's own evidence decides.
+SKIPS = (pytest.skip.Exception, pytest.xfail.Exception, SkipTest)
 
 
 class Run:
@@ -50,12 +53,26 @@ class Run:
         try:
             self._spawn()
             self._lab = Lab(self._engine)
+            self._lab.logger._skips = SKIPS
         except (MachineError, OSError, subprocess.SubprocessError, SetupError) as error:
             self._summary, self._ending = f"could not start mvm-ci: {error}", {}
             self.end()
         if self._lab is None:
             pytest.fail(self._summary, pytrace=False)
+        self._watch_expected_failure()
         return self._lab
+
+    def _watch_expected_failure(self) -> None:
+        """Keeps the exception under `unittest.expectedFailure`, which pytest replaces by an xfail."""
+        original = getattr(self._item, "addExpectedFailure", None)
+        if original is None:
+            return
+
+        def add(test: object, info: Any, *arguments: Any, **named: Any) -> None:
+            self._keep(info[1])
+            original(test, info, *arguments, **named)
+
+        self._resources.enter_context(pytest.MonkeyPatch.context()).setattr(self._item, "addExpectedFailure", add)
 
     def _spawn(self) -> None:
         item, keep = self._item, self._resources.enter_context
@@ -129,14 +146,21 @@ class Run:
         if self._error is not None or self._process is None:
             return
         error = None if call.excinfo is None else call.excinfo.value
-        if isinstance(error, pytest.skip.Exception) or self._item.config.getoption("setuponly", False):
+        if isinstance(error, SKIPS) or self._item.config.getoption("setuponly", False):
             self._ending = {"is_skipped": True}
         elif error is not None:
-            self._error = error
-            message = "".join([describe(error), "\n", *format_list(script.frames_of(error))]).rstrip()
-            self._ending = {"exception": evidence.report(error, message, script.place_of(error))}
+            self._keep(error)
         elif call.when == "call":
             self._ending = {}
+
+    def _keep(self, error: BaseException) -> None:
+        if self._error is not None or isinstance(error, SKIPS):
+            return
+        if isinstance(error, pytest.FixtureLookupError):
+            evidence.attach(error, {"code": "test-error"})
+        self._error = error
+        message = "".join([describe(error), "\n", *format_list(script.frames_of(error))]).rstrip()
+        self._ending = {"exception": evidence.report(error, message, script.place_of(error))}
 
     def interrupt(self) -> None:
         """Notes that pytest is exiting. A subtest that has passed is not the test's end."""
