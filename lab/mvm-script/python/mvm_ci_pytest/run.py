@@ -14,6 +14,7 @@ import shutil
 import socket
 import subprocess
 import tempfile
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from importlib.metadata import distribution
 from pathlib import Path
@@ -44,6 +45,7 @@ class Run:
         # The arguments of the request `finished`. A test that was interrupted has none.
         self._ending: dict[str, Any] | None = None
         self._error: BaseException | None = None
+        self._teardown_errors: list[BaseException] = []
         self._verdict: str | None = None
         self._summary = "the run has no verdict"
         self._log = ""
@@ -73,6 +75,24 @@ class Run:
             original(test, info, *arguments, **named)
 
         self._resources.enter_context(pytest.MonkeyPatch.context()).setattr(self._item, "addExpectedFailure", add)
+
+    def watch_teardown(self) -> None:
+        """Keeps the errors of the fixtures that end before `mvm`. Hooks get them only after it."""
+
+        def watched(finalizer: Callable[[], object]) -> None:
+            try:
+                finalizer()
+            except (Exception, pytest.fail.Exception) as error:
+                if self._process is not None and not isinstance(error, pytest.exit.Exception):
+                    # pytest groups the errors of one fixture's finalizers, the last one first.
+                    is_group = type(error).__name__.endswith("ExceptionGroup")
+                    for each in getattr(error, "exceptions", [error])[::-1] if is_group else [error]:
+                        self._teardown_errors.append(each)
+                        self._keep(each)
+                raise
+
+        finalizers = self._item.session._setupstate.stack[self._item][0]
+        finalizers[:] = [functools.partial(watched, finalizer) for finalizer in finalizers]
 
     def _spawn(self) -> None:
         item, keep = self._item, self._resources.enter_context
@@ -141,6 +161,9 @@ class Run:
 
     def note(self, call: pytest.CallInfo[None], report: pytest.TestReport) -> None:
         """Keeps the test's first exception for the engine, and links the report from a failure."""
+        if hasattr(report, "wasxfail") and any(isinstance(each, MachineError) for each in self._teardown_errors):
+            del report.wasxfail
+            report.outcome = "failed"
         if report.failed:
             self._link(report)
         if self._error is not None or self._process is None:
@@ -170,7 +193,7 @@ class Run:
     def amend(self, reports: list[pytest.TestReport]) -> list[pytest.TestReport]:
         """Returns the reports of set-up, call and teardown as the verdict requires them."""
         *earlier, last, teardown = reports
-        if self._verdict == "failed" and self._error is None:
+        if self._verdict == "failed" and self._error in (None, *self._teardown_errors):
             # As if the test had raised it, so that `xfail` applies.
             call = pytest.CallInfo.from_call(lambda: pytest.fail(self._summary, pytrace=False), last.when)
             made = self._item.ihook.pytest_runtest_makereport(item=self._item, call=call)
