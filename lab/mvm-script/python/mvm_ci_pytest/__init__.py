@@ -41,11 +41,23 @@ def mvm(request: pytest.FixtureRequest) -> Iterator[Lab]:
         run.end()
 
 
+def _uses_fixture(item: pytest.Item) -> bool:
+    """A parameter or another fixture may have the same name, and the latter may request ours."""
+    info = getattr(item, "_fixtureinfo", None)
+    if info is None or "mvm" not in getattr(item, "fixturenames", ()):
+        return False
+    for definition in reversed(info.name2fixturedefs.get("mvm", ())):
+        if "mvm" not in definition.argnames:
+            return getattr(definition.func, "__module__", None) == __name__
+    return False
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
     """Holds a test's reports back until its verdict, which comes last: the debugger and the
     teardown of other fixtures still need the machines.
     """
-    if "mvm" not in getattr(item, "fixturenames", ()):
+    if not _uses_fixture(item) or item.config.getoption("forked", False) or item.get_closest_marker("forked"):
         return None
     item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
     _waiting[item] = None
