@@ -73,10 +73,27 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
     finally:
         del _waiting[item]
         run = _runs.pop(item, None)
-    for report in reports if run is None else run.amend(reports):
+    *earlier, teardown = reports if run is None else run.amend(reports)
+    for report in earlier:
+        item.ihook.pytest_runtest_logreport(report=report)
+    for report in _finish_teardown(item, teardown):
         item.ihook.pytest_runtest_logreport(report=report)
     item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
     return True
+
+
+def _finish_teardown(item: pytest.Item, teardown: pytest.TestReport) -> list[pytest.TestReport]:
+    """Ends the wider fixtures if the session stops here, as by `-x`. pytest did not know that at the
+    teardown, and cannot report their errors later.
+    """
+    session = item.session
+    if session.shouldfail or session.shouldstop:
+        exits = (KeyboardInterrupt, pytest.exit.Exception)
+        call = pytest.CallInfo.from_call(lambda: session._setupstate.teardown_exact(None), "teardown", exits)
+        if call.excinfo is not None:
+            report = item.ihook.pytest_runtest_makereport(item=item, call=call)
+            return [teardown, report] if teardown.failed else [report]
+    return [teardown]
 
 
 @pytest.hookimpl(tryfirst=True)
