@@ -246,6 +246,46 @@ fn each_verdict_becomes_a_result_of_pytest() {
 }
 
 #[test]
+fn each_verdict_survives_xfail_and_teardown() {
+    let Some(project) = Project::new(&[PYTEST]) else {
+        return;
+    };
+    let text = project.run("pytest -v --maxfail=8 --junitxml=junit.xml endings", 1);
+    let results = text.lines().filter_map(|line| {
+        let (_, result) = line.strip_prefix("endings/")?.split_once("::test_")?;
+        Some(Vec::from_iter(result.split(' ').take(2)).join(" "))
+    });
+    expect![[r#"
+        crash SUBXFAIL(<subtest>)
+        crash FAILED
+        known XFAIL
+        check[AssertionError] FAILED
+        check[AssertionError] ERROR
+        trouble[MachineError] ERROR
+        trouble[MachineError] ERROR
+        expected ERROR
+        missing ERROR
+        foreign[parameter] PASSED
+        stops FAILED
+        stops ERROR"#]]
+    .assert_eq(&Vec::from_iter(results).join("\n"));
+    assert_has(&text, &["fragile on one exited", "the session's cleanup"]);
+    for (test, code) in [
+        ("test_check", "assertion"),
+        ("test_trouble", "test-error"),
+        ("test_expected", "test-error"),
+        ("test_missing", "test-error"),
+    ] {
+        assert_eq!(project.verdict(test)["evidence"][0]["code"], code, "{test}");
+    }
+    let events = project.run("cat mvm-ci-runs/test_known*/events.jsonl", 0);
+    assert!(!events.contains("XFailed"), "{events}");
+    let junit = project.read("junit.xml");
+    assert_has(&junit, &[r#""offered" value="test_foreign"#]);
+    assert_eq!(junit.matches(r#""offered""#).count(), 1, "{junit}");
+}
+
+#[test]
 fn a_project_without_the_fixture_is_unaffected() {
     let Some(project) = Project::new(&[PYTEST]) else {
         return;

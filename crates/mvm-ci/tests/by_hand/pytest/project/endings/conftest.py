@@ -1,0 +1,5 @@
+"""Stands for a plugin that reruns tests."""
+
+
+def pytest_runtest_protocol(item):
+    item.user_properties.append(("offered", item.name))
