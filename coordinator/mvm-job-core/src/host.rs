@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     MachineJob, RepositoryUrl,
-    payload::{DEFAULT_SIZE, SIZE_PREFIX, validate_name},
+    payload::{DEFAULT_SIZE, SIZE_PREFIX, image_source, validate_name},
     repository::is_below,
     size_label,
 };
@@ -198,9 +198,22 @@ impl Machines {
         sources.max_by_key(|source| source.url.identity().len())
     }
 
-    /// Checks that the host may fetch a job's image and repository.
+    /// Checks that the host may fetch a job's images and repository.
     pub fn permit(&self, job: &MachineJob) -> Result<(), String> {
-        let image = job.image_source()?;
+        let services = job.services.values().map(|service| &service.image);
+        services
+            .chain([&job.image])
+            .try_for_each(|image| self.permit_image(image))?;
+        if job.nested_virtualization == Some(true) && !self.nested_virtualization {
+            return Err("this host does not allow nested virtualization; set machines.nested_virtualization, or select another host by a label".into());
+        }
+        job.repository
+            .iter()
+            .try_for_each(|url| self.permit_repository(url))
+    }
+
+    fn permit_image(&self, image: &str) -> Result<(), String> {
+        let image = image_source(image)?;
         if let Some(name) = image.repository()
             && !self
                 .registries
@@ -216,12 +229,7 @@ impl Machines {
                 "this host does not allow the image {image}; its path must be absolute, and in one of machines.image_folders"
             ));
         }
-        if job.nested_virtualization == Some(true) && !self.nested_virtualization {
-            return Err("this host does not allow nested virtualization; set machines.nested_virtualization, or select another host by a label".into());
-        }
-        job.repository
-            .iter()
-            .try_for_each(|url| self.permit_repository(url))
+        Ok(())
     }
 
     /// Checks that the host may fetch a repository.

@@ -11,6 +11,7 @@ pub mod order;
 mod payload;
 mod repository;
 pub mod retention;
+mod service;
 #[cfg(test)]
 mod tests;
 
@@ -18,8 +19,9 @@ pub use self::{
     host::{Machines, Size, Source},
     order::may_be_violation,
     payload::{
-        Checkout, KEPT_FIELD, KIND, MachineJob, Network, SIZE_PREFIX, Shard, TIME_LIMIT_MS,
-        read_secret, script_command, size_label,
+        Checkout, KEPT_FIELD, KIND, MachineJob, NEEDS_RESULT_VARIABLE, NEEDS_VARIABLE, Network,
+        SIZE_PREFIX, Shard, TIME_LIMIT_MS, URL_VARIABLE, read_secret, script_command, size_label,
     },
     repository::{RepositoryUrl, submodule_url},
+    service::{JOB_MACHINE, SERVICE_DISK_MIB, SERVICE_MEMORY_MIB, Service, service_secret},
 };

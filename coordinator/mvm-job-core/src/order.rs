@@ -66,7 +66,7 @@ pub struct Attempt {
     pub token: FencingToken,
     /// The payload.
     pub job: MachineJob,
-    /// The machine's size.
+    /// The size of the job's own machine, without its services.
     pub size: Size,
     /// The time that the command may take.
     pub time_limit: Duration,
@@ -93,8 +93,8 @@ impl Attempt {
         Ok(Self {
             id: id.clone(),
             token,
+            size: job.own_size(machines.size(&spec.labels)?)?,
             job,
-            size: machines.size(&spec.labels)?,
             time_limit: Duration::from_millis(spec.timeout_ms.unwrap_or(TIME_LIMIT_MS)),
             losses_max: spec.losses_max,
             is_deployment: mvm_queue_core::is_deployment(spec),

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::RepositoryUrl;
+use crate::{RepositoryUrl, Service};
 
 /// The command's working directory in the machine.
 pub const WORKSPACE: &str = "/workspace";
@@ -18,6 +18,12 @@ pub const KIND: &str = "machine";
 pub const KEPT_FIELD: &str = "artifacts";
 /// Begins the label of a size.
 pub const SIZE_PREFIX: &str = "size:";
+/// For a job that runs whatever became of those that it waits for: the worst of their results.
+pub const NEEDS_RESULT_VARIABLE: &str = "MVM_CI_NEEDS_RESULT";
+/// And a line for each of them, with its result, its id and its name.
+pub const NEEDS_VARIABLE: &str = "MVM_CI_NEEDS";
+/// For such a job of a push: the address below which each job has its page.
+pub const URL_VARIABLE: &str = "MVM_CI_JOBS_URL";
 /// The size of jobs that ask for none.
 pub(crate) const DEFAULT_SIZE: &str = "default";
 /// The default time limit. A guest that hangs must not keep its slot for ever.
@@ -132,6 +138,10 @@ pub struct MachineJob {
     /// The jobs whose last attempt's artifacts go into the workspace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<JobId>,
+    /// Containers that are healthy before the command starts, by host name. Their secrets are in
+    /// `secret_environment`; see [`crate::service_secret`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub services: BTreeMap<String, Service>,
 }
 
 /// One of several jobs that share a definition.
@@ -197,7 +207,7 @@ impl MachineJob {
 
     /// Checks all that does not depend on the host.
     pub fn validate(&self) -> Result<(), String> {
-        self.image_source()?;
+        image_source(&self.image)?;
         if self.command.first().is_none_or(String::is_empty) {
             return Err("a machine job needs a command".into());
         }
@@ -224,7 +234,11 @@ impl MachineJob {
                 "a job has at most {CACHES_MAX} caches and {ARTIFACTS_MAX} artifact paths"
             ));
         }
-        self.validate_environment()?;
+        if self.fork && !self.secret_environment.is_empty() {
+            return Err("a job for a fork's commit cannot have secrets".into());
+        }
+        self.validate_variables(&self.environment, None)?;
+        self.validate_services()?;
         self.validate_options()?;
         self.revision.as_deref().map_or(Ok(()), validate_revision)?;
         self.caches
@@ -234,12 +248,6 @@ impl MachineJob {
             .iter()
             .chain(&self.report)
             .try_for_each(|path| validate_artifact(path))
-    }
-
-    pub(crate) fn image_source(&self) -> Result<mvm_oci::Source, String> {
-        self.image
-            .parse()
-            .map_err(|error: mvm_oci::SourceError| error.to_string())
     }
 
     fn validate_options(&self) -> Result<(), String> {
@@ -274,22 +282,18 @@ impl MachineJob {
         }
     }
 
-    fn validate_environment(&self) -> Result<(), String> {
-        if self.fork && !self.secret_environment.is_empty() {
-            return Err("a job for a fork's commit cannot have secrets".into());
-        }
-        let mut names = self
-            .environment
-            .keys()
-            .chain(self.secret_environment.keys());
+    /// Checks the variables and secrets of a service, or else of the command.
+    pub(crate) fn validate_variables(
+        &self,
+        plain: &BTreeMap<String, String>,
+        service: Option<&str>,
+    ) -> Result<(), String> {
+        let secrets = || self.secrets_of(service).map(|(name, _)| name);
+        let mut names = plain.keys().map(String::as_str).chain(secrets());
         if let Some(name) = names.find(|name| name.is_empty() || name.contains(['=', '\0'])) {
             return Err(format!("{} is not the name of a variable", quoted(name)));
         }
-        match self
-            .secret_environment
-            .keys()
-            .find(|name| self.environment.contains_key(*name))
-        {
+        match secrets().find(|name| plain.contains_key(*name)) {
             Some(name) => Err(format!("{name} is both a variable and a secret")),
             None => Ok(()),
         }
@@ -305,6 +309,10 @@ impl fmt::Debug for MachineJob {
             .field("command", &self.command)
             .finish_non_exhaustive()
     }
+}
+
+pub(crate) fn image_source(image: &str) -> Result<mvm_oci::Source, String> {
+    (image.parse()).map_err(|error: mvm_oci::SourceError| error.to_string())
 }
 
 /// Git must take it for neither an option nor a refspec.

@@ -33,6 +33,31 @@ fn attempt(fields: &Value, labels: &[&str]) -> Result<Attempt, String> {
 }
 
 #[test]
+fn services_take_from_the_size_and_need_permitted_images() {
+    let with = |service| attempt(&json!({ "services": { "db": service } }), &["size:large"]);
+    let size = with(json!({ "image": "postgres" })).unwrap().size;
+    assert_eq!((size.cpus, size.memory_mib, size.disk_mib), (3, 1536, 7168));
+    for (service, expected) in [
+        (
+            json!({ "image": "other.example/a" }),
+            "does not allow the image",
+        ),
+        (json!({ "image": "oci:/etc" }), "does not allow the image"),
+        (
+            json!({ "image": "a", "memory_mib": 2000 }),
+            "must leave 128",
+        ),
+        (
+            json!({ "image": "a", "disk_mib": u32::MAX }),
+            "must leave 16",
+        ),
+    ] {
+        let error = with(service).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn ordinary_jobs_are_permitted() {
     for fields in [
         json!({ "image": "registry.example/a/b:1", "revision": "$(id)" }),

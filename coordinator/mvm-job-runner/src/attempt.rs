@@ -6,7 +6,7 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
 use mvm_gateway::Policy;
 use mvm_job_core::{
-    Machines, Network,
+    JOB_MACHINE, Machines, NEEDS_RESULT_VARIABLE, NEEDS_VARIABLE, Network, Service, URL_VARIABLE,
     order::{
         Attempt, ENDING_FILE, Ending, INPUTS, KEPT_FILE, OMISSION_FILE, Order, PROCEED_FILE,
         STARTED_PIPE, WORKSPACE, artifacts_folder,
@@ -100,7 +100,11 @@ async fn run_attempt(
     let deadline = limit + SAVING_GRACE;
     let grace_period = attempt.job.grace_period();
     let running = sandbox.run(limit - Instant::now(), grace_period, terminations.recv());
-    let status = with_watchdog(order, logs, running).await?;
+    let status = with_watchdog(order, logs, running).await;
+    if status.is_err() {
+        sandbox.print_service_logs().await;
+    }
+    let status = status?;
     // The result stands even if this process is killed while it saves files.
     record(folder, &ending(status, attempt, commit))?;
     until_read(std::io::stdout());
@@ -109,6 +113,7 @@ async fn run_attempt(
         sleep(grace_period).await;
     };
     let saving = async {
+        sandbox.print_service_logs().await;
         tokio::select! {
             () = save_files(&sandbox, order, attempt, folder, status) => Ok(()),
             () = sleep_until(deadline) => Err(host_error("the job's time limit is over")),
@@ -191,7 +196,7 @@ async fn prepare(
     if attempt.is_deployment {
         checkout::refuse_pointers(&folder.join(INPUTS))?;
     }
-    let mut machine = MachineConfig::new("job");
+    let mut machine = MachineConfig::new(JOB_MACHINE);
     (machine.cpus, machine.memory_mib) = (size.cpus, size.memory_mib);
     if job.network == Network::Public {
         machine = machine.with_public_network(Policy::new(
@@ -199,7 +204,14 @@ async fn prepare(
             addresses(&order.members).await,
         ));
     }
+    let with_secrets = |(name, service): (&String, &Service)| {
+        let mut service = service.clone();
+        service.environment = job.variables_of(Some(name));
+        (name.clone(), service)
+    };
     let plan = SandboxPlan {
+        time_limit: attempt.time_limit,
+        services: job.services.iter().map(with_secrets).collect(),
         machine,
         disk_mib: size.disk_mib,
         image: job.image.clone(),
@@ -293,11 +305,14 @@ fn environment(
             "MVM_CI_SHARD_COUNT",
             job.shard.map(|shard| shard.count.to_string()),
         ),
+        // The worker and the node set these in the job's own variables.
+        (NEEDS_RESULT_VARIABLE, None),
+        (NEEDS_VARIABLE, None),
+        (URL_VARIABLE, None),
     ];
     let mut all =
         BTreeMap::from(ours.map(|(name, value)| (name.to_owned(), value.unwrap_or_default())));
-    all.extend(job.environment.clone());
-    all.extend(job.secret_environment.clone());
+    all.extend(job.variables_of(None));
     all
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mvm_job_core::URL_VARIABLE;
 use mvm_queue_core::{
     Concurrency, DEPENDENCIES_MAX, DependencyFailure, Job, JobId, JobSpec, JobState,
 };
@@ -199,10 +200,17 @@ impl Submitter<'_> {
                 && (payload["artifacts"][0].is_string() || payload["report"].is_string())
         };
         let inputs = self.current.iter().filter(is_input).map(|it| it.id.clone());
-        let spec = job.spec(self.push_id, inputs.collect(), &|file| self.world.secret(file)).map_err(|problem| {
+        let mut spec = job.spec(self.push_id, inputs.collect(), &|file| self.world.secret(file)).map_err(|problem| {
             tracing::warn!(repository = %self.push.repository, name = job.name, problem, "could not start a job");
             format!("{NOT_STARTED}{problem}")
         })?;
+        if job.always {
+            // Workers of earlier releases would refuse a field of its own.
+            let url = format!("{}/jobs", self.repository.public_url);
+            spec.payload["environment"][URL_VARIABLE] = url.into();
+            spec.validate()
+                .map_err(|invalid| format!("{NOT_STARTED}{invalid}"))?;
+        }
         Ok(JobSpec {
             dependencies,
             on_dependency_failure: match job.always {

@@ -63,7 +63,7 @@ pub struct Container {
     /// Whether to omit the library and the variables of Antithesis SDKs, outside a test.
     #[serde(default)]
     pub lacks_sdk: bool,
-    /// Whether it is the machine of a job.
+    /// Whether it is the machine of a job, or of one of its services.
     #[serde(default)]
     pub is_sandbox: bool,
     /// Overrides the image's health check.

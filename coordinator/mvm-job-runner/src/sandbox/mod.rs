@@ -1,4 +1,4 @@
-//! A lab of one container machine for a command that is not trusted.
+//! A lab with a container machine for a command that is not trusted, and one for each service.
 //!
 //! The machine has no shared directory and no control socket. Files enter and leave it only on
 //! disks of fixed sizes: `vdb` carries tar archives, and `vdc` and up are caches, whose file
@@ -10,6 +10,7 @@ mod command;
 mod link_records;
 mod memory;
 mod relay;
+mod services;
 mod workspace;
 
 use std::{
@@ -26,7 +27,7 @@ use mvm_agent::{
 };
 use mvm_clock::{Instant, sleep};
 use mvm_disk::{Chain, Layer};
-use mvm_job_core::Machines;
+use mvm_job_core::{Machines, Service};
 use mvm_lab_core::{
     MemoryError,
     container::{
@@ -48,7 +49,9 @@ use mvm_machine_core::{
     container::Root,
     data_disk::DataDisk,
 };
-use mvm_topology::{Container, Content, Hook, MachineConfig, Mount, ServiceStart, Topology};
+use mvm_topology::{
+    Container, Content, HealthOverrides, Hook, MachineConfig, Mount, ServiceStart, Topology,
+};
 
 pub(crate) use self::caches::CacheDisk;
 use self::workspace::STAGED_INPUTS;
@@ -105,6 +108,10 @@ pub(crate) struct SandboxPlan {
     pub(crate) inputs: Option<PathBuf>,
     /// The caches to mount.
     pub(crate) caches: Vec<CacheDisk>,
+    /// The services by name, each with its secrets among its variables.
+    pub(crate) services: BTreeMap<String, Service>,
+    /// The limit of the command, which also limits the start of the services.
+    pub(crate) time_limit: Duration,
 }
 
 /// A machine that is ready for its command. Dropping it kills the machine.
@@ -121,7 +128,7 @@ pub(crate) async fn trial(host: &Machines, logs: &Path) -> Result<(), SandboxErr
         memory_mib: host.default_size().memory_mib,
         ..MachineConfig::new("trial").with_data_disk_mib(16)
     };
-    let lab = build(machine, None, host, logs).await?;
+    let lab = build(vec![machine], None, host, logs).await?;
     lab.start_all().await.map_err(host_error)?;
     lab.end().await;
     Ok(())
@@ -139,9 +146,15 @@ impl Sandbox {
         plan.caches
             .sort_by(|one, other| one.target.cmp(&other.target));
         // The digest is pinned, since another job may pull the same tag meanwhile.
-        let (digest, _root) = obtain_image(&plan).await?;
+        let (digest, root) = obtain_image(&plan.image, plan.pull).await?;
+        let (mut machines, mut roots) = (vec![machine(&plan, digest)], vec![root]);
+        for (name, service) in &plan.services {
+            let (digest, root) = obtain_image(&service.image, plan.pull).await?;
+            machines.push(services::machine(name, service, digest));
+            roots.push(root);
+        }
         let nested = plan.nested_virtualization;
-        let lab = build(machine(&plan, digest), nested, host, logs).await?;
+        let lab = build(machines, nested, host, logs).await?;
         let mut sandbox = Sandbox {
             lab,
             plan,
@@ -155,7 +168,7 @@ impl Sandbox {
             .stage_inputs()
             .map_err(|error| host_error(format_args!("could not move the inputs: {error}")))?;
         let source_bytes = sandbox.insert_source().await?;
-        sandbox.lab.start_all().await.map_err(host_error)?;
+        sandbox.start_machines().await?;
         let owner = sandbox.owner().await?;
         sandbox
             .step(&["enter", &owner, &source_bytes.to_string()])
@@ -180,10 +193,14 @@ impl Sandbox {
                 "there is no /dev/kvm, because this host offers no nested virtualization"
             );
         }
+        if let Err(error) = sandbox.await_services().await {
+            sandbox.print_service_logs().await;
+            return Err(error);
+        }
         Ok(sandbox)
     }
 
-    /// Kills the machine, and keeps the lab's cache within its limit.
+    /// Kills the machines, and keeps the lab's cache within its limit.
     pub(crate) async fn end(self) {
         self.lab.end().await;
     }
@@ -273,6 +290,19 @@ fn clean_bash(script: &str) -> [String; 9] {
     .map(str::to_owned)
 }
 
+/// Returns a container that shares nothing with the host.
+fn container(image: &str, digest: String, environment: &BTreeMap<String, String>) -> Container {
+    let variables = environment.clone().into_iter();
+    Container {
+        digest: Some(digest),
+        environment: variables.map(|(name, value)| (name, Some(value))).collect(),
+        lacks_shared_folder: true,
+        lacks_sdk: true,
+        is_sandbox: true,
+        ..Container::new(image)
+    }
+}
+
 fn machine(plan: &SandboxPlan, digest: String) -> MachineConfig {
     let workspace = Mount {
         target: plan.workspace.clone(),
@@ -283,19 +313,15 @@ fn machine(plan: &SandboxPlan, digest: String) -> MachineConfig {
         },
     };
     let container = Container {
-        digest: Some(digest),
         entrypoint: Some(plan.command.clone()),
         working_dir: Some(plan.workspace.clone()),
-        environment: plan
-            .environment
-            .iter()
-            .map(|(name, value)| (name.clone(), Some(value.clone())))
-            .collect(),
         mounts: vec![workspace],
-        lacks_shared_folder: true,
-        lacks_sdk: true,
-        is_sandbox: true,
-        ..Container::new(&plan.image).with_init()
+        // The command is no server, so the check of its image does not apply.
+        health: HealthOverrides {
+            command: Some(Vec::new()),
+            ..HealthOverrides::default()
+        },
+        ..container(&plan.image, digest, &plan.environment).with_init()
     };
     let mut machine = plan
         .machine
@@ -311,14 +337,16 @@ fn machine(plan: &SandboxPlan, digest: String) -> MachineConfig {
 }
 
 async fn build(
-    mut machine: MachineConfig,
+    mut machines: Vec<MachineConfig>,
     nested_virtualization: Option<bool>,
     host: &Machines,
     logs: &Path,
 ) -> Result<Lab, SandboxError> {
-    machine.segments.clear();
-    let is_trial = !machine.is_sandbox();
-    let mut topology = Topology::new(vec![machine]);
+    if let [alone] = &mut machines[..] {
+        alone.segments.clear();
+    }
+    let is_trial = !machines.iter().any(MachineConfig::is_sandbox);
+    let mut topology = Topology::new(machines);
     let folder = RunFolder::create(logs, "sandbox").map_err(host_error)?;
     let recorder = Recorder::create(&folder.events(), Vec::new(), None).map_err(host_error)?;
     let mut options = EnvironmentOptions::default();
@@ -379,13 +407,13 @@ async fn build(
 }
 
 /// Finds or pulls the image, and returns its digest, and its root as a lease on the cache.
-async fn obtain_image(plan: &SandboxPlan) -> Result<(String, Root), SandboxError> {
+async fn obtain_image(name: &str, pull: bool) -> Result<(String, Root), SandboxError> {
     let cache = Cache::for_user().map_err(host_error)?;
     let container = Container {
         is_sandbox: true,
-        ..Container::new(&plan.image)
+        ..Container::new(name)
     };
-    let freshness = if plan.pull {
+    let freshness = if pull {
         Freshness::Newest
     } else {
         Freshness::Cached
@@ -399,6 +427,6 @@ async fn obtain_image(plan: &SandboxPlan) -> Result<(String, Root), SandboxError
         })
     });
     let (image, root) = obtaining.await.map_err(host_error)??;
-    print_status(&format!("the image {} is {}", plan.image, image.digest));
+    print_status(&format!("the image {name} is {}", image.digest));
     Ok((image.digest, root))
 }

@@ -21,6 +21,7 @@ mod inputs;
 mod local;
 mod log;
 mod machine;
+mod needs;
 mod process;
 mod queue;
 mod settings;

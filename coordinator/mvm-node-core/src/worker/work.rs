@@ -4,7 +4,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use mvm_exec::{Job, Stream};
 use mvm_job_core::order::Attempt;
-use mvm_queue_core::{FETCH_KIND, JobSpec, RawClaim, Report};
+use mvm_queue_core::{DependencyFailure, FETCH_KIND, JobSpec, RawClaim, Report};
 
 use super::{
     Queue,
@@ -68,9 +68,14 @@ impl Work {
                 let mut attempt = Attempt::new(&machines.settings, &claim.job, claim.token, job)
                     .map_err(misunderstood)?;
                 attempt.awaits_start = claim.is_deployment;
-                if !attempt.job.inputs.is_empty() {
+                let needs = match job.on_dependency_failure {
+                    DependencyFailure::Run => job.dependencies.clone(),
+                    DependencyFailure::Cancel => Vec::new(),
+                };
+                // A library's queue may be unable to read other jobs.
+                if !attempt.job.inputs.is_empty() || !needs.is_empty() && queue.inputs().is_some() {
                     let (machines, isolation) = (Arc::clone(machines), host.isolation.clone());
-                    return Preparation::begin(machines, isolation, attempt, queue)
+                    return Preparation::begin(machines, isolation, attempt, needs, queue)
                         .map(Self::Preparing)
                         .map_err(misunderstood);
                 }

@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mvm_job_core::{Checkout, MachineJob, Network, Shard, script_command, size_label};
+use mvm_job_core::{
+    Checkout, MachineJob, Network, Shard, script_command, service_secret, size_label,
+};
 use mvm_queue_core::JobSpec;
 use mvm_text::quoted;
 use schemars::JsonSchema;
@@ -14,6 +16,7 @@ use super::{
     Commit, Ref,
     pattern::{self, Match},
     reference::Selector,
+    service::ServiceSettings,
 };
 
 /// The limit for a repository, where each shard counts.
@@ -70,6 +73,9 @@ pub(super) struct JobSettings {
     pub(super) environment: BTreeMap<String, String>,
     /// Names of secrets that the administrator allows, or a table of `VARIABLE = "NAME"`.
     pub(super) secrets: Option<Secrets>,
+    /// Containers that it reaches by these names.
+    #[serde(default)]
+    pub(super) services: BTreeMap<String, ServiceSettings>,
     /// Directories that are kept between jobs, as `NAME = "PATH"`.
     #[serde(default)]
     pub(super) caches: BTreeMap<String, String>,
@@ -122,6 +128,25 @@ pub(super) enum Secrets {
     Variables(BTreeMap<String, String>),
 }
 
+impl Command {
+    pub(super) fn words(&self) -> Vec<String> {
+        match self.clone() {
+            Self::Script(script) if script.trim().is_empty() => Vec::new(),
+            Self::Script(script) => script_command(script),
+            Self::Words(words) => words,
+        }
+    }
+}
+
+impl Secrets {
+    fn sources(&self) -> BTreeMap<String, String> {
+        match self.clone() {
+            Self::Names(names) => names.into_iter().map(|it| (it.clone(), it)).collect(),
+            Self::Variables(variables) => variables,
+        }
+    }
+}
+
 impl JobSettings {
     /// Checks all that depends neither on other jobs nor on permissions.
     pub(super) fn check(&self) -> Result<(), KeyError> {
@@ -151,6 +176,14 @@ impl JobSettings {
                 return Err(("target", "`target` needs deployment = true".into()));
             }
             check_target(target).map_err(|problem| ("target", problem))?;
+        }
+        for variable in self.secrets.iter().flat_map(|it| it.sources().into_keys()) {
+            if (variable.split_once('/')).is_some_and(|it| self.services.contains_key(it.0)) {
+                return Err((
+                    "secrets",
+                    "give a service its secrets in its own table".into(),
+                ));
+            }
         }
         pattern::check(self.selector().branches, self.selector().tags)?;
         for (key, text) in [
@@ -199,13 +232,29 @@ impl JobSettings {
             .collect()
     }
 
-    /// Returns the source of each secret variable: a path for a node's job, and else a name.
+    /// Returns the source of each secret variable, also of its services: a path for a node's job,
+    /// and else a name.
     pub(super) fn secrets(&self) -> BTreeMap<String, String> {
-        match self.secrets.clone() {
-            None => BTreeMap::new(),
-            Some(Secrets::Names(names)) => names.into_iter().map(|it| (it.clone(), it)).collect(),
-            Some(Secrets::Variables(variables)) => variables,
+        let mut all = self
+            .secrets
+            .as_ref()
+            .map(Secrets::sources)
+            .unwrap_or_default();
+        for (name, service) in &self.services {
+            let sources = service.secrets.iter().flat_map(Secrets::sources);
+            all.extend(sources.map(|(variable, source)| (service_secret(name, &variable), source)));
         }
+        all
+    }
+
+    /// Returns whether it or a service lists secrets without their variables.
+    pub(super) fn has_secret_names(&self) -> bool {
+        let mut all = self
+            .services
+            .values()
+            .map(|it| &it.secrets)
+            .chain([&self.secrets]);
+        all.any(|secrets| matches!(secrets, Some(Secrets::Names(_))))
     }
 
     /// Returns the labels as they are written.
@@ -235,6 +284,7 @@ impl JobSettings {
             && self.optional_artifacts.is_empty()
             && self.nested_virtualization.is_none()
             && self.grace_period.is_none()
+            && self.services.is_empty()
     }
 
     pub(super) const fn has_artifacts(&self) -> bool {
@@ -246,15 +296,14 @@ impl JobSettings {
         Ok(MachineJob {
             name: Some(self.name.clone()),
             image: self.image.clone(),
-            command: match self.command.clone() {
-                Command::Script(script) if script.trim().is_empty() => Vec::new(),
-                Command::Script(script) => script_command(script),
-                Command::Words(words) => words,
-            },
+            command: self.command.words(),
             checkout: self.checkout,
             pull: self.pull,
             network: self.network,
             environment: self.environment.clone(),
+            services: (self.services.iter())
+                .map(|(name, it)| (name.clone(), it.payload()))
+                .collect(),
             caches: self.caches.clone(),
             artifacts: [&self.artifacts[..], &self.optional_artifacts].concat(),
             optional_artifacts: self.optional_artifacts.clone(),

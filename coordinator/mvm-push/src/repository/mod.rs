@@ -15,6 +15,7 @@ mod plan;
 mod policy;
 mod push;
 mod reference;
+mod service;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -113,13 +114,14 @@ impl RepositorySettings {
 
     /// Returns the paths of its jobs' secrets.
     pub fn job_secrets_mut(&mut self) -> impl Iterator<Item = &mut String> {
-        let tables = self
-            .jobs
-            .iter_mut()
-            .filter_map(|job| match &mut job.secrets {
-                Some(Secrets::Variables(paths)) => Some(paths),
-                Some(Secrets::Names(_)) | None => None,
-            });
+        let all = self.jobs.iter_mut().flat_map(|job| {
+            let services = job.services.values_mut().map(|it| &mut it.secrets);
+            services.chain([&mut job.secrets])
+        });
+        let tables = all.filter_map(|secrets| match secrets {
+            Some(Secrets::Variables(paths)) => Some(paths),
+            Some(Secrets::Names(_)) | None => None,
+        });
         tables.flat_map(BTreeMap::values_mut)
     }
 }

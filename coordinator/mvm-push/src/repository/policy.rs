@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::{
     Commit, PlannedJob, ReadSecret, Ref, RepositorySettings, TASK_KIND,
-    job::{JOBS_MAX, JobSettings, NAME_BYTES_MAX, Secrets, check_target, milliseconds},
+    job::{JOBS_MAX, JobSettings, NAME_BYTES_MAX, check_target, milliseconds},
     job_list::JobList,
     pattern::{self, Match},
     plan::plan,
@@ -113,12 +113,12 @@ impl Policy {
     }
 
     fn alone(settings: &RepositorySettings) -> Result<Self, String> {
-        let check = |job: &JobSettings| match job.secrets {
-            Some(Secrets::Names(_)) => Err((
+        let check = |job: &JobSettings| match job.has_secret_names() {
+            true => Err((
                 "secrets",
                 "write its secrets as { VARIABLE = \"PATH\" }".into(),
             )),
-            _ => Ok(()),
+            false => Ok(()),
         };
         let jobs = JobList::new(&settings.jobs, &JobList::default(), check)
             .map_err(|error| error.to_string())?;

@@ -269,6 +269,34 @@ fn optional_artifacts_are_kept_with_the_others() {
 }
 
 #[test]
+fn the_secret_of_a_service_needs_a_grant_and_is_its_own() {
+    let node = Node::new(&format!(
+        "{FILE}[[allow]]\ntags = ['*']\nsecrets.KEY = SECRET"
+    ))
+    .unwrap();
+    let keys = "services.db = { image = 'b', secrets.PASSWORD = 'KEY' }";
+    let job = MachineJob::parse(&node.spec("tag v1", keys).unwrap().payload).unwrap();
+    assert_eq!(
+        json!(job.variables_of(Some("db"))),
+        json!({ "PASSWORD": "newer" })
+    );
+    assert!(job.variables_of(None).is_empty());
+    for (reference, keys, expected) in [
+        ("branch main", keys, "may not use the secret"),
+        ("fork pull/1", keys, "a fork gets no secrets"),
+        (
+            "tag v1",
+            "services.db.image = 'b'\nsecrets.'db/A' = 'KEY'",
+            "its own table",
+        ),
+        ("tag v1", "services.job.image = 'b'", "must be a host name"),
+    ] {
+        let error = node.spec(reference, keys).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn grants_add_up_and_secrets_are_read_at_each_use() {
     let node = Node::new(&format!(
         "{FILE}[[allow]]\ntags = ['*']\nsecrets = {{ KEY = SECRET, UNUSED = SECRET }}\n\

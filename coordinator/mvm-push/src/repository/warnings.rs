@@ -32,7 +32,8 @@ pub(super) fn warnings(job: &JobSettings, machines: Option<&Machines>) -> Vec<St
             .examples()
             .filter_map(|it| mistake(it.name())),
     );
-    for (name, value) in &job.environment {
+    let services = job.services.values().flat_map(|it| &it.environment);
+    for (name, value) in job.environment.iter().chain(services) {
         let is_variable = |rest: &str| {
             rest.starts_with(|it: char| it.is_ascii_alphabetic() || "_{(".contains(it))
         };
@@ -55,8 +56,9 @@ pub(super) fn warnings(job: &JobSettings, machines: Option<&Machines>) -> Vec<St
     }
     if let Some(machines) = machines {
         let payload = job.payload(&Commit::example(Ref::Branch("main".into())));
-        found.extend(payload.and_then(|it| machines.permit(&it)).err());
-        found.extend(machines.size(&job.labels(false)).err());
+        found.extend(payload.clone().and_then(|it| machines.permit(&it)).err());
+        let size = machines.size(&job.labels(false));
+        found.extend(size.and_then(|size| payload?.own_size(size)).err());
     }
     found
 }

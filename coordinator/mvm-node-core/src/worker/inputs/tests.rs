@@ -124,6 +124,19 @@ fn built(files: &'static [(&'static str, &'static str)]) -> Need {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_worst_need_gives_the_result_of_all() {
+    let state = JobState::Cancelled;
+    let source = Source(vec![BUILT, Need { state, ..BUILT }, DEAD], Instant::now());
+    let ids = ["0", "1", "2"].map(|id| JobId(id.into()));
+    let lines = ["success 0 0", "cancelled 1 1", "failure 2 2"];
+    for (count, result) in [(1, "success"), (2, "cancelled"), (3, "failure")] {
+        let variables = crate::worker::needs::variables(&source, &ids[..count]).await;
+        let values = Vec::from_iter(variables.unwrap().into_iter().map(|(_, value)| value));
+        assert_eq!(values, [result, &lines[..count].join("\n")]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn jobs_share_a_path_only_for_equal_files() {
     let equal = built(&[("a", "one"), ("d", "three")]);
     check(&[BUILT, equal], &["Ok(one,two,three)"]).await;

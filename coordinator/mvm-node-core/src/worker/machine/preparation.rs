@@ -1,18 +1,20 @@
-//! The phase of a machine job in which its inputs are fetched. The worker supervises it as it does
-//! a runner, so it renews the lease, sends the log and obeys a cancellation meanwhile.
+//! The phase of a machine job in which its inputs and its needs' results are fetched. The worker
+//! supervises it as it does a runner, so it renews the lease, sends the log and obeys a
+//! cancellation meanwhile.
 
 use std::{convert::Infallible, future::pending, ops::ControlFlow, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use mvm_exec::{Isolation, Stream};
 use mvm_job_core::order::Attempt;
-use mvm_queue_core::Report;
+use mvm_queue_core::{JobId, Report};
 use tokio::sync::mpsc;
 
 use super::{MachineHost, Runner};
 use crate::worker::{
     Queue,
     inputs::{self, InputError, InputTree},
+    needs,
     work::Event,
 };
 
@@ -27,7 +29,8 @@ impl Preparation {
     pub(in crate::worker) fn begin(
         host: Arc<MachineHost>,
         isolation: Isolation,
-        attempt: Attempt,
+        mut attempt: Attempt,
+        needs: Vec<JobId>,
         queue: &dyn Queue,
     ) -> Result<Self, String> {
         let source = queue
@@ -42,6 +45,9 @@ impl Preparation {
                 emit(Event::Output(Stream::Stderr, line.into_bytes()));
             };
             let starting = async {
+                for (name, value) in needs::variables(&*source, &needs).await? {
+                    attempt.job.environment.entry(name).or_insert(value);
+                }
                 let folder = host.create_folder()?;
                 let tree =
                     InputTree::new(&folder.0, attempt.size.disk_mib, host.settings.reserve_mib);

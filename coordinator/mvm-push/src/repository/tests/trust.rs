@@ -193,7 +193,15 @@ fn an_untrusted_worker_is_handed_only_the_secrets_of_its_refs() {
 
 #[test]
 fn the_manuals_permissions_confine_all_jobs_in_both_directions() {
-    let node = Node::new(&[FILE, &example(PAGE, 1), &job("own", "")].concat()).unwrap();
+    let node = Node::new(
+        &[
+            FILE,
+            &example(PAGE.split_once("## Permissions").unwrap().1, 0),
+            &job("own", ""),
+        ]
+        .concat(),
+    )
+    .unwrap();
     for (reference, count) in [("branch main", 3), ("branch a/b", 2), ("fork pull/1", 2)] {
         let plan = node.plan(reference, Some(&example(PAGE, 0)));
         assert_eq!(plan.len(), count);

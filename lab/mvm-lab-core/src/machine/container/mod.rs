@@ -69,9 +69,8 @@ impl MachineContainer {
         }
     }
 
-    /// A job's command is no server, so the check of its image does not apply.
     fn health_check(&self) -> Option<HealthCheck> {
-        plan::check(&self.config, &self.image.config).filter(|_| !self.config.is_sandbox)
+        plan::check(&self.config, &self.image.config)
     }
 
     fn is_preparatory(&self) -> bool {

@@ -233,14 +233,18 @@ fn machines(
         .map(read_file)
         .transpose()?
         .and_then(|it| it.machines);
-    let image = job.image.parse::<Image>().ok();
+    let images = job
+        .services
+        .values()
+        .map(|it| &it.image)
+        .chain([&job.image]);
     let source = |url| Source {
         url,
         user: None,
         token_file: None,
     };
     let machines = Machines {
-        registries: Vec::from_iter(image.and_then(|image| image.repository())),
+        registries: Vec::from_iter(images.filter_map(|it| it.parse::<Image>().ok()?.repository())),
         image_folders: vec!["/".into()],
         sources: Vec::from_iter(job.repository.clone().map(source)),
         nested_virtualization: true,

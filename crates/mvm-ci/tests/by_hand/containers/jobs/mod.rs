@@ -10,6 +10,7 @@ mod local;
 mod network;
 mod pushes;
 mod results;
+mod services;
 mod statuses;
 mod tutorial;
 
@@ -51,9 +52,14 @@ impl Ci {
     }
 
     fn start_with(slots: u32, settings: &str) -> Ci {
-        let project = Project::new(
-            &json!({ "User": "app", "Entrypoint": ["unused"], "Env": ["PATH=/bin:/.mvm/tools"] }),
-        );
+        let image =
+            json!({ "User": "app", "Entrypoint": ["unused"], "Env": ["PATH=/bin:/.mvm/tools"] });
+        Ci::start_for(&image, slots, settings)
+    }
+
+    /// `image` is the configuration of `image.tar`.
+    fn start_for(image: &Value, slots: u32, settings: &str) -> Ci {
+        let project = Project::new(image);
         project.write("repo/folder/file", "from the commit\n");
         shell(
             &project.path().join("repo"),

@@ -87,6 +87,13 @@ needs = ["build"]
 command = "cat program"
 
 [[job]]
+name = "notify"
+image = "$IMAGE"
+needs = ["build"]
+always = true
+command = "echo $MVM_CI_NEEDS_RESULT: $MVM_CI_NEEDS at $MVM_CI_JOBS_URL"
+
+[[job]]
 name = "release"
 image = "$IMAGE"
 tags = ["v*"]
@@ -127,6 +134,9 @@ fn branches_tags_and_forks_get_the_jobs_of_their_file() {
     is_refused(&invalid, ".mvm-ci.toml", "neds");
     let commit = push("team", JOBS_FILE);
     prints(&commit, "test", &format!("built from {commit}"));
+    let build = job_of(&commit, "build", "success");
+    let results = format!("success: success {build} build at https://ci.example/jobs\n");
+    prints(&commit, "notify", &results);
 
     // An annotated tag has an id of its own, which is not the commit's.
     gitea.git(&["tag", "--message", "a release", "v1"]);

@@ -1,0 +1,76 @@
+//! Jobs with services.
+
+use serde_json::{Value, json};
+
+use super::{Ci, assert_has};
+
+/// Runs a script as the service `web`, which is healthy once it has written `/tmp/ready`.
+fn with_service(ci: &Ci, script: &str) -> Value {
+    json!({
+        "secret_environment": { "OWN": "of-the-job", "web/KEY": "of-the-service" },
+        "services": { "web": {
+            "image": ci.path("image.tar"), "command": ["sh", "-ec", script],
+            "health": ["test", "-e", "/tmp/ready"], "memory_mib": 128, "disk_mib": 16,
+        } },
+    })
+}
+
+fn ci() -> Ci {
+    Ci::start_for(&json!({ "Env": ["PATH=/bin:/.mvm/tools"] }), 2, "")
+}
+
+#[test]
+fn a_job_reaches_its_healthy_service_by_name_and_shares_no_secrets() {
+    let ci = ci();
+    let server =
+        "echo \"service: $KEY/$OWN.\"; sleep 2; mkdir /tmp/www; echo served >/tmp/www/index.html
+                  httpd -h /tmp/www; touch /tmp/ready; exec sleep 999";
+    let mut fields = with_service(&ci, server);
+    let script = "wget -qO- http://web/; echo \"job: $KEY/$OWN.\"; test $(env | grep -c of-the) = 1
+                  test $(awk '/MemTotal/ { print $2 }' /proc/meminfo) -le 131072";
+    let id = ci.submit_fields(fields.clone(), script);
+    let parts = ["served\n", "job: /***.", "web | service: ***/."];
+    assert_has(&ci.ends(&id, "completed"), &parts);
+    assert!(!ci.show(&id).to_string().contains("of-the-"));
+
+    fields["services"]["web"]["memory_mib"] = json!(200);
+    let large = ci.ends(&ci.submit_fields(fields, "true"), "failed");
+    assert_has(
+        &large,
+        &["the services take 200 of the size's memory_mib = 256"],
+    );
+}
+
+#[test]
+fn a_service_that_exits_fails_the_job_without_its_output_in_the_error() {
+    let ci = ci();
+    for code in [0, 3] {
+        let fields = with_service(&ci, &format!("printf 'last words %s' $KEY; exit {code}"));
+        let id = ci.submit_fields(fields, "echo the command ran");
+        let output = ci.ends(&id, "failed");
+        assert_has(&output, &["web | last words ***", "web has exited"]);
+        assert!(!output.contains("the command ran") && !output.contains("of-the-"));
+        assert!(!ci.show(&id)["job"]["error"].to_string().contains("words"));
+    }
+}
+
+#[test]
+fn a_service_that_is_unhealthy_or_has_no_command_fails_the_job() {
+    let ci = ci();
+    let mut fields = with_service(&ci, "exec sleep 999");
+    fields["services"]["web"]["health"] = json!(["sh", "-c", "echo no $KEY; exit 2"]);
+    (fields["image"], fields["command"]) = (json!(ci.path("image.tar")), json!(["true"]));
+    let run = |fields: &Value| {
+        let flags = [
+            "submit",
+            "--kind=machine",
+            "--time-limit=3s",
+            "--payload",
+            &fields.to_string(),
+        ];
+        ci.ends(ci.job(&flags, 0).trim(), "failed")
+    };
+    assert_has(&run(&fields), &["web | no ***", "healthy within 3s"]);
+    fields["services"]["web"]["command"] = Value::Null;
+    assert_has(&run(&fields), &["web could not start"]);
+}
