@@ -19,8 +19,10 @@ pub use self::{
     host::{Machines, Size, Source},
     order::may_be_violation,
     payload::{
-        Checkout, KEPT_FIELD, KIND, MachineJob, NEEDS_RESULT_VARIABLE, NEEDS_VARIABLE, Network,
-        SIZE_PREFIX, Shard, TIME_LIMIT_MS, URL_VARIABLE, read_secret, script_command, size_label,
+        BASE_BRANCH_VARIABLE, BASE_COMMIT_VARIABLE, Checkout, KEPT_FIELD, KIND, MachineJob,
+        NEEDS_RESULT_VARIABLE, NEEDS_VARIABLE, Network, REQUEST_VARIABLE, SIZE_PREFIX,
+        STARTER_VARIABLE, Shard, TIME_LIMIT_MS, URL_VARIABLE, read_secret, script_command,
+        size_label,
     },
     repository::{RepositoryUrl, submodule_url},
     service::{JOB_MACHINE, SERVICE_DISK_MIB, SERVICE_MEMORY_MIB, Service, service_secret},

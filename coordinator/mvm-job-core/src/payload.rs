@@ -24,6 +24,14 @@ pub const NEEDS_RESULT_VARIABLE: &str = "MVM_CI_NEEDS_RESULT";
 pub const NEEDS_VARIABLE: &str = "MVM_CI_NEEDS";
 /// For such a job of a push: the address below which each job has its page.
 pub const URL_VARIABLE: &str = "MVM_CI_JOBS_URL";
+/// For a job of a pull request: its number.
+pub const REQUEST_VARIABLE: &str = "MVM_CI_PULL_REQUEST";
+/// And the branch that it is to be merged into.
+pub const BASE_BRANCH_VARIABLE: &str = "MVM_CI_BASE_BRANCH";
+/// And that branch's commit.
+pub const BASE_COMMIT_VARIABLE: &str = "MVM_CI_BASE_COMMIT";
+/// For a manual job: the name of the token that has started it.
+pub const STARTER_VARIABLE: &str = "MVM_CI_STARTED_BY";
 /// The size of jobs that ask for none.
 pub(crate) const DEFAULT_SIZE: &str = "default";
 /// The default time limit. A guest that hangs must not keep its slot for ever.
@@ -142,6 +150,9 @@ pub struct MachineJob {
     /// `secret_environment`; see [`crate::service_secret`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub services: BTreeMap<String, Service>,
+    /// A further branch to fetch, as `origin/NAME`: the base of a pull request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base: Option<String>,
 }
 
 /// One of several jobs that share a definition.
@@ -257,6 +268,10 @@ impl MachineJob {
         if let Some(tag) = &self.tag {
             validate_revision(&format!("refs/tags/{tag}"))
                 .map_err(|_| format!("{} is not the name of a tag", quoted(tag)))?;
+        }
+        if let Some(base) = &self.base {
+            validate_revision(&format!("refs/heads/{base}"))
+                .map_err(|_| format!("{} is not the name of a branch", quoted(base)))?;
         }
         if let Some(Shard { index, count }) = self.shard
             && !(1..=count).contains(&index)

@@ -6,7 +6,8 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
 use mvm_gateway::Policy;
 use mvm_job_core::{
-    JOB_MACHINE, Machines, NEEDS_RESULT_VARIABLE, NEEDS_VARIABLE, Network, Service, URL_VARIABLE,
+    BASE_BRANCH_VARIABLE, BASE_COMMIT_VARIABLE, JOB_MACHINE, Machines, NEEDS_RESULT_VARIABLE,
+    NEEDS_VARIABLE, Network, REQUEST_VARIABLE, STARTER_VARIABLE, Service, URL_VARIABLE,
     order::{
         Attempt, ENDING_FILE, Ending, INPUTS, KEPT_FILE, OMISSION_FILE, Order, PROCEED_FILE,
         STARTED_PIPE, WORKSPACE, artifacts_folder,
@@ -309,6 +310,10 @@ fn environment(
         (NEEDS_RESULT_VARIABLE, None),
         (NEEDS_VARIABLE, None),
         (URL_VARIABLE, None),
+        (REQUEST_VARIABLE, None),
+        (BASE_BRANCH_VARIABLE, None),
+        (BASE_COMMIT_VARIABLE, None),
+        (STARTER_VARIABLE, None),
     ];
     let mut all =
         BTreeMap::from(ours.map(|(name, value)| (name.to_owned(), value.unwrap_or_default())));

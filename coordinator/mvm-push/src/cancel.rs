@@ -23,7 +23,7 @@ pub(crate) async fn cancel_replaced(
 ) -> Result<(), String> {
     let is_deleted = push.revision == NO_COMMIT;
     let reason = match is_deleted {
-        true if push.fork => "the pull request was closed",
+        true if push.is_request() => "the pull request was closed",
         true if push.tag => TAG_DELETED,
         true => BRANCH_DELETED,
         false => SUPERSEDED,

@@ -5,7 +5,7 @@ use mvm_queue_core::{Change, JobId, JobState, Refusal, UnixMillis};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::{Push, Turn, World, keys::target_key, results::is_unknown, task::key};
+use crate::{Push, Turn, World, keys::target_key, results::is_unknown, started_by, task::key};
 
 /// A named target, or one job of a target without a name.
 #[derive(Debug, Deserialize, Serialize)]
@@ -31,6 +31,9 @@ pub struct Deployment {
     pub state: Option<JobState>,
     /// The time of its end.
     pub ended_at_ms: UnixMillis,
+    /// The user who has started it, if it is manual.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_by: Option<String>,
 }
 
 /// Returns the targets of a repository, the most recently changed first.
@@ -57,6 +60,7 @@ pub(crate) async fn record(world: &dyn World, push: &Push, turn: &Turn) -> Resul
     }
     let last = Deployment {
         state: (!is_unknown(&job)).then_some(job.state),
+        started_by: started_by(&job).map(String::from),
         job: job.id,
         name: turn.deployment.clone(),
         push: push.clone(),

@@ -14,10 +14,10 @@ use crate::{
     heads,
     history::{History, just_left},
     holds,
-    keys::{is_rerun, job_key, revision_of},
+    keys::{is_rerun, revision_of},
     plan::Plan,
     repository::{NO_COMMIT, PlannedJob, Repository},
-    submit::{has_file_error, submit_push},
+    submit::{has_begun, has_file_error, submit_push},
     turns::deliberate,
 };
 
@@ -56,7 +56,7 @@ pub(crate) async fn dispatch(
     let is_head = |commit: &str| head.as_deref() == Some(commit);
     if is_reconcile && !is_head(&push.revision) {
         // The list lags, or the branch is back and may lack its former commits.
-        if push.revision == NO_COMMIT && !push.fork {
+        if push.revision == NO_COMMIT && !push.is_request() {
             if attempt <= CONFIRMING_ATTEMPTS {
                 return Err(UNCONFIRMED.into());
             }
@@ -72,7 +72,7 @@ pub(crate) async fn dispatch(
     // A forge's list may lag one push behind its webhooks.
     let head_has_jobs = head != push.before && started.is_some_and(|it| is_head(&it.commit));
     // If the head's own webhook is missing, the last commit that we know of is still tested.
-    let is_known = push.fork || is_head(&push.revision) || head_has_jobs;
+    let is_known = push.is_request() || is_head(&push.revision) || head_has_jobs;
     let is_replaced = |commit: &str| !is_head(commit) && (is_known || history.has_left(commit));
 
     let is_current = push.revision != NO_COMMIT && !is_replaced(&push.revision);
@@ -83,6 +83,7 @@ pub(crate) async fn dispatch(
         && !is_head(NO_COMMIT)
         && push.before.as_ref() != Some(&push.revision)
         && follows(world, repository, id, push, recorded.as_ref()).await?;
+    let push = &with_base_commit(world, repository, push).await;
     let mut plan = match is_current || is_next {
         true => plan(world, repository, id, push).await?,
         false => Plan::default(),
@@ -121,12 +122,15 @@ pub(crate) async fn dispatch(
         return Err(UNCONFIRMED.into());
     }
     let newest = waiting.iter().find(|job| !is_rerun(job)).map(revision_of);
-    let before =
-        match is_head(&push.revision) && (is_reconcile || !history.has_left(&push.revision)) {
-            // The webhook of a force push in between may be lost.
-            true => last.or(newest).or(push.before.as_deref()),
-            false => push.before.as_deref(),
-        };
+    let before = match is_head(&push.revision)
+        && (is_reconcile || !history.has_left(&push.revision))
+    {
+        // The earlier report of this commit may have asked a list that lagged.
+        true if last == Some(&push.revision) && !is_reconcile => push.before.as_deref().or(last),
+        // The webhook of a force push in between may be lost.
+        true => last.or(newest).or(push.before.as_deref()),
+        false => push.before.as_deref(),
+    };
     // A rerun is deliberate if it follows this task, or an earlier report of the same push.
     let reruns = deliberate(world, push, &unfinished).await?;
     let is_concerned = |job: &Job| !(reruns.contains(&job.id) && (job.id > *id || before != last));
@@ -214,6 +218,18 @@ pub(crate) async fn dispatch(
     submit_push(world, repository, id, &push, &plan, runs).await
 }
 
+/// GitLab's events name only the branch of a request's base.
+async fn with_base_commit(world: &dyn World, repository: &Repository, push: &Push) -> Push {
+    let mut push = push.clone();
+    if let Some(base) = push.base.as_mut().filter(|it| it.commit.is_none())
+        && let Ok(mut refs) = world.refs(repository, Kind::Branch).await
+    {
+        let listed = refs.entry(Kind::Branch).or_default().remove(&base.branch);
+        base.commit = listed.map(|it| it.commit);
+    }
+    push
+}
+
 /// Returns a push's plan. An unreadable jobs file is a problem of the repository.
 pub(crate) async fn plan(
     world: &dyn World,
@@ -239,16 +255,16 @@ pub(crate) async fn abandon(
         return Ok(Vec::new());
     }
     let plan = plan(world, repository, task, push).await?;
-    for job in &plan.jobs {
-        if world
-            .of_key(job_key(task, push, &job.name))
-            .await?
-            .is_some()
-        {
-            return submit_push(world, repository, task, push, &plan, |_| false).await;
-        }
+    if !has_begun(world, task, push, &plan).await? {
+        return Ok(Vec::new());
     }
-    Ok(Vec::new())
+    // If the branch returns to the commit, that push must not take these jobs for its own.
+    let recorded = heads::recorded(world, repository, push).await?;
+    if !push.tag && recorded.is_some_and(|it| it.task.as_ref() == Some(task)) {
+        let change = heads::change(repository, Kind::Branch, &push.branch, None);
+        world.apply(vec![change]).await?;
+    }
+    submit_push(world, repository, task, push, &plan, |_| false).await
 }
 
 /// Returns the ref's current commit, or [`NO_COMMIT`].
@@ -258,7 +274,7 @@ pub(crate) async fn head(
     push: &Push,
     history: &History,
 ) -> Result<String, String> {
-    if push.fork {
+    if push.is_request() {
         return Ok(history
             .head_of_pull_request()
             .unwrap_or(&push.revision)

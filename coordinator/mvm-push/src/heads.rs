@@ -84,7 +84,7 @@ pub(crate) async fn recorded(
         .record(&set(repository, Kind::of(push)), &record_key(&push.branch))
         .await?;
     let mut head: Option<Head> = text
-        .filter(|_| !push.fork)
+        .filter(|_| !push.is_request())
         .and_then(|text| serde_json::from_str(&text).ok());
     // Earlier releases stored no time.
     if let Some(head) = head

@@ -38,7 +38,7 @@ pub(crate) async fn just_left(
 pub(crate) struct History(Vec<Push>);
 
 impl History {
-    /// Reads the events around the time at which a push was `received`: all of a fork's request,
+    /// Reads the events around the time at which a push was `received`: all of a request,
     /// and otherwise those that have left one of the `commits`.
     pub(crate) async fn read(
         world: &dyn World,
@@ -47,7 +47,7 @@ impl History {
         mut commits: BTreeSet<String>,
     ) -> Result<Self, String> {
         commits.remove(NO_COMMIT);
-        let lookups = match push.fork {
+        let lookups = match push.is_request() {
             true => vec![Lookup::Events(push.branch.clone())],
             false => commits.into_iter().map(Lookup::Left).collect(),
         };

@@ -11,6 +11,8 @@ use crate::World;
 const UNEXPECTED: &str = "the store sent an unexpected answer";
 /// The first version of the queue's schema that has records.
 const RECORDS_SCHEMA: i64 = 5;
+/// With an older one, a member may take the run of a request or a schedule for a push.
+const TRIGGERS_SCHEMA: i64 = 6;
 
 impl dyn World + '_ {
     /// Returns the job's id, and whether its key had a job already.
@@ -25,20 +27,13 @@ impl dyn World + '_ {
         }
     }
 
-    /// Submits and cancels a job in one write, so that it can be shown but never runs.
-    pub(crate) async fn submit_cancelled(
-        &self,
-        spec: JobSpec,
-        reason: String,
-    ) -> Result<JobId, String> {
-        let job = self.new_id();
-        let cancel = Change::Cancel {
-            job: job.clone(),
-            reason: Some(reason),
-        };
-        self.apply(vec![self.submission(job.clone(), spec), cancel])
-            .await?;
-        Ok(job)
+    /// Returns the changes that submit and cancel a job, so that it can be shown but never runs.
+    pub(crate) fn cancelled(&self, job: JobId, spec: JobSpec, reason: String) -> Vec<Change> {
+        let reason = Some(reason);
+        vec![
+            self.submission(job.clone(), spec),
+            Change::Cancel { job, reason },
+        ]
     }
 
     pub(crate) fn submission(&self, job: JobId, spec: JobSpec) -> Change {
@@ -103,6 +98,11 @@ impl dyn World + '_ {
     /// Returns whether every member supports records, tags and reruns.
     pub async fn is_upgraded(&self) -> Result<bool, String> {
         Ok(self.schema().await? >= RECORDS_SCHEMA)
+    }
+
+    /// Returns whether every member supports the runs of requests and schedules.
+    pub async fn has_triggers(&self) -> Result<bool, String> {
+        Ok(self.schema().await? >= TRIGGERS_SCHEMA)
     }
 
     pub(crate) async fn schema(&self) -> Result<i64, String> {

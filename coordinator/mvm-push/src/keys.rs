@@ -15,11 +15,14 @@ pub fn is_of_push(job: &Job) -> bool {
         .is_some_and(is_reserved_key)
 }
 
-/// Returns the start of the idempotency keys of a ref's jobs.
+/// Returns the start of the idempotency keys of a ref's jobs. The runs of a request or a schedule
+/// count as a ref of their own.
 pub(crate) fn ref_key(push: &Push) -> String {
-    let class = match push.tag {
-        true => "tag".to_owned(),
-        false => push.fork.to_string(),
+    let class = match (&push.schedule, push.pull_request) {
+        (Some(line), _) => format!("schedule {line}"),
+        (None, Some(number)) if push.is_beside_branch() => format!("request {number}"),
+        _ if push.tag => "tag".to_owned(),
+        _ => push.fork.to_string(),
     };
     key(&[push.repository.identity(), &push.branch, &class])
 }

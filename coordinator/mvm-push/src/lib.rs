@@ -4,6 +4,7 @@
 //!  push ──────────────▶ Task::Dispatch ──┬─▶ holds or cancels the jobs of replaced commits
 //!  other event, poll ─▶ Task::Reconcile ─┤    Task::Compare while a force push is in doubt
 //!  tag ───────────────▶ Task::Tag ───────┤    Task::Resume for each held deployment
+//!  schedule ──────────▶ Task::Schedule ──┤
 //!  "run again" ───────▶ Task::Rerun ─────┴─▶ machine jobs, and for each:
 //!                                             Task::Report at once and after the job
 //!                                             Task::Progress for a change in between
@@ -31,6 +32,7 @@ mod holds;
 mod jobs;
 mod keys;
 mod lookup;
+mod manual;
 mod overview;
 mod perform;
 mod plan;
@@ -40,6 +42,8 @@ mod report;
 pub mod repository;
 mod rerun;
 mod results;
+mod schedules;
+mod skips;
 mod status;
 mod submit;
 mod suggestion;
@@ -57,6 +61,7 @@ pub use self::{
     heads::suspend_tags,
     holds::{RESTORED, outlasts_grace, release, show_restored},
     keys::is_of_push,
+    manual::{Starter, awaits_start, is_startable, started_by},
     overview::{PushJobs, push_of, recent_pushes},
     perform::perform,
     poll::poll,
@@ -65,6 +70,8 @@ pub use self::{
     repository::{Push, TASK_KIND},
     rerun::{Requested, RerunError, rerun, rerun_result, retry},
     results::{failed_dependency, is_unknown},
+    schedules::Schedules,
+    skips::is_skipped,
     status::Status,
     suggestion::nearest,
     task::{Check, NOT_STARTED, Task, Turn, no_host_cause},

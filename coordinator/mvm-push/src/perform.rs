@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Task, World, deployed, dispatch::dispatch, force_push, holds, report::report,
-    repository::Repository, rerun, results, tags,
+    repository::Repository, rerun, results, schedules, tags,
 };
 
 /// Returns the result of the task with this id. After an error, it must be tried again.
@@ -23,13 +23,19 @@ pub async fn perform(
             dispatch(world, repository?, id, attempt, task).await
         }
         Task::Tag(push) => tags::dispatch(world, repository?, id, attempt, push).await,
+        Task::Schedule(push) => schedules::dispatch(world, repository?, id, push).await,
         Task::Compare { push, commits } => {
             force_push::compare(world, repository?, id, attempt, push, commits)
                 .await
                 .map(|()| Vec::new())
         }
-        Task::Rerun { check, force } => {
-            return rerun::perform(world, repository?, id, check, *force).await;
+        Task::Rerun {
+            check,
+            force,
+            started_by,
+        } => {
+            return rerun::perform(world, repository?, id, check, *force, started_by.as_deref())
+                .await;
         }
         Task::Report(check) | Task::Progress(check) => {
             results::spread_violation(world, check).await?;

@@ -30,21 +30,27 @@ impl Plan {
     }
 }
 
-/// Returns an error unless the forge delivers the jobs file, or shows that the commit has none.
 pub(crate) async fn plan(
     world: &dyn World,
     repository: &Repository,
     push: &Push,
 ) -> Result<Plan, String> {
-    let file = match &repository.jobs_file {
-        Some(path) => world
-            .file(repository, &push.revision, path)
-            .await
-            .map_err(|error| format!("could not read {path} at {}: {error}", push.revision))?,
-        None => None,
-    };
+    let file = read_file(world, repository, push).await?;
     Ok(Plan {
         jobs: repository.plan(push, file.as_deref()),
         has_file: file.is_some(),
     })
+}
+
+/// Returns an error unless the forge delivers the jobs file, or shows that the commit has none.
+pub(crate) async fn read_file(
+    world: &dyn World,
+    repository: &Repository,
+    push: &Push,
+) -> Result<Option<Vec<u8>>, String> {
+    let Some(path) = &repository.jobs_file else {
+        return Ok(None);
+    };
+    let file = world.file(repository, &push.revision, path).await;
+    file.map_err(|error| format!("could not read {path} at {}: {error}", push.revision))
 }

@@ -59,7 +59,10 @@ pub(crate) async fn report(
     {
         status = waiting(world, &shown, job).await?;
     }
-    if matches!(status, Status::Passed | Status::PassedWithoutArtifacts) {
+    if matches!(
+        status,
+        Status::Passed | Status::PassedWithoutArtifacts | Status::Skipped(_)
+    ) {
         // With only some of its statuses, the commit would look green.
         let has_others = |reports: &[JobId]| reports.iter().any(|report| report != id);
         let mut awaited = unposted_reports(world, check).await?;

@@ -11,7 +11,9 @@ use mvm_text::listed;
 use crate::{
     Check, NOT_STARTED, Push, Status, TASK_KIND, Task, World,
     cancel::{BRANCH_DELETED, TAG_DELETED},
+    is_skipped,
     keys::{job_key, name_of, ref_key},
+    manual::{awaited_name, awaits_start, is_startable},
     task::{key, no_host_cause, status_key},
 };
 
@@ -19,6 +21,7 @@ use crate::{
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 enum Weight {
     Withdrawn,
+    Unchanged,
     Skipped,
     Tested,
     Undeployed,
@@ -30,6 +33,7 @@ impl Weight {
         let deploys = is_deployment(&job.spec);
         match job.state {
             JobState::Failed | JobState::Dead => Self::Failed,
+            JobState::Cancelled if is_skipped(job) => Self::Unchanged,
             JobState::Cancelled if !is_prevented(job) && failed_dependency(job).is_none() => {
                 Self::Withdrawn
             }
@@ -51,7 +55,10 @@ pub(crate) async fn shown(
     is_shared: bool,
 ) -> Result<Option<(Check, Job)>, String> {
     let mut checks = checks(world, status_key(&own.push, &own.name)).await?;
-    checks.retain(|_, it| is_shared || ref_key(&it.push) == ref_key(&own.push));
+    checks.retain(|_, it| {
+        let place = |push: &Push| (push.branch.clone(), push.tag, push.fork);
+        is_shared || place(&it.push) == place(&own.push)
+    });
     checks.insert(own.job.clone(), own.clone());
     let (mut decided, mut ranked) = (BTreeSet::new(), Vec::new());
     while let Some((id, check)) = checks.pop_last() {
@@ -189,6 +196,15 @@ pub(crate) async fn status_of(world: &dyn World, job: Option<&Job>) -> Result<St
         }
         JobState::Failed => Status::Failed,
         JobState::Dead => Status::Error("All attempts failed or were lost".into()),
+        JobState::Cancelled if is_skipped(job) => Status::Skipped(error.into()),
+        JobState::Cancelled if is_startable(job) => Status::Waiting(format!(
+            "Waits for a manual start: mvm-ci job start {}",
+            job.id
+        )),
+        JobState::Cancelled if awaits_start(job) => Status::Waiting(format!(
+            "Waits for the manual start of {}",
+            awaited_name(job).unwrap_or_default()
+        )),
         JobState::Cancelled if is_prevented(job) => Status::Error(error.into()),
         JobState::Cancelled => match failed_dependency(job) {
             Some(id) => match world

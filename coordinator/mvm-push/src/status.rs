@@ -14,6 +14,8 @@ pub enum Status {
     Passed,
     /// It passed, but no file matched its `artifacts`.
     PassedWithoutArtifacts,
+    /// It counts as passed without a run, for this reason.
+    Skipped(String),
     /// Its command failed.
     Failed,
     /// A user or a newer push cancelled it.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mvm_job_core::URL_VARIABLE;
+use mvm_job_core::{STARTER_VARIABLE, URL_VARIABLE};
 use mvm_queue_core::{
     Concurrency, DEPENDENCIES_MAX, DependencyFailure, Job, JobId, JobSpec, JobState,
 };
@@ -12,9 +12,11 @@ use crate::{
     cancel::SUPERSEDED,
     holds,
     keys::{Role, job_key, name_of},
+    manual,
     plan::Plan,
     repository::{PlannedJob, Repository},
     results::violation,
+    skips::skips,
     task::{Check, NOT_STARTED, key},
     turns::Turns,
 };
@@ -30,6 +32,8 @@ pub(crate) struct Submitter<'a> {
     pub(crate) task: &'a JobId,
     /// The name of the job that a user runs again with `--force`.
     pub(crate) forced: Option<&'a str>,
+    /// The base name of the manual job that a user starts, and that user.
+    pub(crate) started: Option<(&'a str, &'a str)>,
     pub(crate) current: Vec<Job>,
 }
 
@@ -51,17 +55,34 @@ pub(crate) async fn submit_push(
         push_id: task,
         task,
         forced: None,
+        started: None,
         current: Vec::new(),
     };
     let mut obstacles = Vec::new();
     for job in &plan.jobs {
-        obstacles.push(if runs(job) {
+        obstacles.push(if !runs(job) {
+            Some(SUPERSEDED.to_owned())
+        } else if job.needs_start(&plan.jobs) {
+            None
+        } else {
             let behind = submitter.turns().behind(repository, job).await;
             let behind = behind.inspect_err(|it| world.set_problem(repository, Some((task, it))));
             behind?.map(|cause| format!("{NOT_STARTED}{cause}"))
-        } else {
-            Some(SUPERSEDED.to_owned())
         });
+    }
+    // Skips are stored first and in one write, so that a later attempt keeps the decision.
+    if plan.jobs.iter().any(|job| job.has_paths() && runs(job))
+        && !has_begun(world, task, push, plan).await?
+    {
+        let mut changes = Vec::new();
+        for (job, reason) in skips(world, repository, push, plan).await? {
+            let key = job_key(task, push, &job.name);
+            let spec = submitter.with_keys(job, key, job.placeholder(task));
+            changes.extend(world.cancelled(world.new_id(), spec, reason));
+        }
+        if !changes.is_empty() {
+            world.apply(changes).await?;
+        }
     }
     for (job, obstacle) in plan.jobs.iter().zip(obstacles) {
         let key = job_key(task, push, &job.name);
@@ -78,6 +99,22 @@ pub(crate) async fn submit_push(
             .await?;
     }
     submitter.report(|_| true).await
+}
+
+/// Returns whether an earlier attempt of a push's task has submitted a job.
+pub(crate) async fn has_begun(
+    world: &dyn World,
+    task: &JobId,
+    push: &Push,
+    plan: &Plan,
+) -> Result<bool, String> {
+    for job in &plan.jobs {
+        let key = job_key(task, push, &job.name);
+        if world.of_key(key).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl Submitter<'_> {
@@ -98,23 +135,16 @@ impl Submitter<'_> {
                 .submit(Task::marker(self.push, &job.name).spec(&cause))
                 .await?;
         }
-        let with_keys = |spec: JobSpec| JobSpec {
-            idempotency_key: Some(key),
-            concurrency: role(job)
-                .concurrency_key(self.push, &job.name)
-                .map(|key| Concurrency { key, limit: 1 }),
-            ..spec
-        };
-        let obstacle = match obstacle {
+        let obstacle = match obstacle.or_else(|| self.awaited_start(job)) {
             None => self
                 .obstacle(job)
                 .await?
                 .map(|cause| format!("{NOT_STARTED}{cause}")),
             given => given,
         };
-        let id = match obstacle.map_or_else(|| self.spec(job), Err) {
+        let (world, id) = (self.world, self.world.new_id());
+        let changes = match obstacle.map_or_else(|| self.spec(job), Err) {
             Ok(mut spec) => {
-                let (world, id) = (self.world, self.world.new_id());
                 let is_forced = self.forced == Some(&job.name);
                 let mut changes = self.turns().take(job, &id, is_forced);
                 if job.deployment {
@@ -124,16 +154,43 @@ impl Submitter<'_> {
                             .await?,
                     );
                 }
-                changes.insert(0, world.submission(id.clone(), with_keys(spec)));
-                world.apply(changes).await?;
-                id
+                let spec = self.with_keys(job, key, spec);
+                changes.insert(0, world.submission(id.clone(), spec));
+                changes
             }
             Err(reason) => {
-                let spec = with_keys(job.placeholder(self.push_id));
-                self.world.submit_cancelled(spec, reason).await?
+                let spec = self.with_keys(job, key, job.placeholder(self.push_id));
+                world.cancelled(id.clone(), spec, reason)
             }
         };
+        world.apply(changes).await?;
         self.add(&id).await
+    }
+
+    /// Returns the reason why a job waits for a user.
+    pub(crate) fn awaited_start(&self, job: &PlannedJob) -> Option<String> {
+        if job.manual && self.starter(job).is_none() {
+            return Some(manual::reason(None));
+        }
+        let names = awaited_names(self.plan, job);
+        let mut needs = self.current.iter().filter(|it| names.contains(name_of(it)));
+        Some(manual::reason(Some(needs.find_map(manual::awaited_name)?)))
+    }
+
+    /// Returns the user who starts a manual job now.
+    pub(crate) fn starter(&self, job: &PlannedJob) -> Option<&str> {
+        let (name, user) = self.started?;
+        (name == job.base_name()).then_some(user)
+    }
+
+    fn with_keys(&self, job: &PlannedJob, key: String, spec: JobSpec) -> JobSpec {
+        JobSpec {
+            idempotency_key: Some(key),
+            concurrency: role(job)
+                .concurrency_key(self.push, &job.name)
+                .map(|key| Concurrency { key, limit: 1 }),
+            ..spec
+        }
     }
 
     /// A status cannot be deleted, so a task that succeeds takes the place of a jobs file's error.
@@ -204,13 +261,16 @@ impl Submitter<'_> {
             tracing::warn!(repository = %self.push.repository, name = job.name, problem, "could not start a job");
             format!("{NOT_STARTED}{problem}")
         })?;
+        // Workers of earlier releases would refuse fields for these.
         if job.always {
-            // Workers of earlier releases would refuse a field of its own.
             let url = format!("{}/jobs", self.repository.public_url);
             spec.payload["environment"][URL_VARIABLE] = url.into();
-            spec.validate()
-                .map_err(|invalid| format!("{NOT_STARTED}{invalid}"))?;
         }
+        if let Some(user) = self.starter(job) {
+            spec.payload["environment"][STARTER_VARIABLE] = user.into();
+        }
+        spec.validate()
+            .map_err(|invalid| format!("{NOT_STARTED}{invalid}"))?;
         Ok(JobSpec {
             dependencies,
             on_dependency_failure: match job.always {

@@ -4,7 +4,7 @@
 use mvm_queue_core::{Job, JobId, is_deployment};
 
 use crate::{
-    Kind, Push, World,
+    Kind, Push, World, awaits_start,
     cancel::cancel_replaced,
     dispatch::{CONFIRMING_ATTEMPTS, abandon, plan, received},
     heads::{self, Head},
@@ -114,7 +114,9 @@ pub(crate) async fn later_release(
             ..push.clone()
         };
         let runs = world.runs(&later, job_key(&task, &later, name)).await?;
-        let counts = |job: &Job| !job.error.as_ref().is_some_and(|it| it.contains(BEHIND));
+        let counts = |job: &Job| {
+            !awaits_start(job) && !job.error.as_ref().is_some_and(|it| it.contains(BEHIND))
+        };
         if runs.iter().any(|it| is_deployment(&it.spec) && counts(it)) {
             return Ok(Some(later.branch));
         }

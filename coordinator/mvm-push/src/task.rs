@@ -23,8 +23,15 @@ pub enum Task {
     Reconcile(Push),
     /// Submit or cancel the jobs of a tag. A node that knows no tags cannot parse this task.
     Tag(Push),
-    /// Replace a job by a new one.
-    Rerun { check: Check, force: bool },
+    /// Submit the jobs of a schedule whose time has come.
+    Schedule(Push),
+    /// Replace a job by a new one. A manual job needs the name of a user who may start it.
+    Rerun {
+        check: Check,
+        force: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        started_by: Option<String>,
+    },
     /// Do nothing. Jobs depend on such a task, and other tasks find it by its key.
     Marker {
         push: Push,
@@ -100,6 +107,7 @@ impl Task {
             Self::Dispatch(_)
             | Self::Reconcile(_)
             | Self::Tag(_)
+            | Self::Schedule(_)
             | Self::Rerun { .. }
             | Self::Compare { .. } => (Some(key(&[self.push().repository.identity()])), 1),
             Self::Report(it) | Self::Progress(it) => (Some(status_key(&it.push, &it.name)), 0),
@@ -131,6 +139,7 @@ impl Task {
             Self::Dispatch(push)
             | Self::Reconcile(push)
             | Self::Tag(push)
+            | Self::Schedule(push)
             | Self::Compare { push, .. }
             | Self::Resume { push, .. }
             | Self::Marker { push, .. } => push,
@@ -138,10 +147,13 @@ impl Task {
         }
     }
 
-    /// Returns the push of a task that a webhook or a poll has caused.
+    /// Returns the push of a task that a webhook, a poll or a schedule has caused.
     pub(crate) fn into_event(self) -> Option<Push> {
         match self {
-            Self::Dispatch(push) | Self::Reconcile(push) | Self::Tag(push) => Some(push),
+            Self::Dispatch(push)
+            | Self::Reconcile(push)
+            | Self::Tag(push)
+            | Self::Schedule(push) => Some(push),
             _ => None,
         }
     }

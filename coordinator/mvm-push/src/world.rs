@@ -41,6 +41,8 @@ pub enum Bug {
     DeploysUnmovedRefs,
     /// A failed comparison counts as no force push.
     DeploysInDoubt,
+    /// Paths are compared with the last push, whatever became of its jobs.
+    ComparesWithLastPush,
 }
 
 /// The requests to a repository's forge.
@@ -61,6 +63,14 @@ pub trait ForgeApi {
         head: &'a str,
         commit: &'a str,
     ) -> Reply<'a, bool>;
+    /// Returns at least the paths that `head` has changed since its merge base with `base`. A list
+    /// that may be incomplete is an error.
+    fn changed<'a>(
+        &'a self,
+        repository: &'a Repository,
+        base: &'a str,
+        head: &'a str,
+    ) -> Reply<'a, Vec<String>>;
     /// Returns whether the forge says clearly that no commit has this id.
     fn is_no_commit<'a>(&'a self, repository: &'a Repository, id: &'a str) -> BoxFuture<'a, bool>;
     /// Adds the message and the author to a push that has none, if the forge answers in time.

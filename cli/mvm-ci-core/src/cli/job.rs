@@ -40,7 +40,8 @@ pub enum JobCommand {
     Cancel(OneJobArgs),
     /// Retries a job that failed, is dead, or was cancelled because another one failed
     Retry(OneJobArgs),
-    /// Runs a job that has ended again, as a new job, and prints its id
+    /// Runs a job that has ended again, or starts a manual one, and prints the new job's id
+    #[command(visible_alias = "start")]
     Rerun(RerunArgs),
     /// Lets a held deployment start, or frees the target of one whose outcome is unknown
     Release(OneJobArgs),

@@ -53,15 +53,17 @@ pub struct RunJobArgs {
 
 /// Flags that select a ref.
 #[derive(Debug, Args)]
-#[group(multiple = false)]
 pub struct RefArgs {
     /// As for a push to this branch [default: the current branch, or main]
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub branch: Option<String>,
     /// As for a push of this tag
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["branch", "fork", "base"])]
     pub tag: Option<String>,
     /// As for a pull request from a fork
-    #[arg(long)]
+    #[arg(long, conflicts_with = "branch")]
     pub fork: bool,
+    /// As for a pull request into this branch
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub base: Option<String>,
 }

@@ -69,6 +69,10 @@ pub(crate) async fn check_out(
     if let Some(tag) = &tag {
         repository.add_tag(tag, &commit).await?;
     }
+    if let Some(base) = &job.base {
+        let refspec = format!("+refs/heads/{base}:refs/remotes/origin/{base}");
+        repository.fetch(&refspec).await?;
+    }
     let cache_scope = if job.caches.is_empty() || job.fork || tag.is_some() {
         CacheScope::ReadOnly
     } else {

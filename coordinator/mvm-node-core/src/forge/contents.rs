@@ -20,7 +20,7 @@ use crate::{
 /// Room for the largest file in Base64, with its description.
 const BODY_BYTES_MAX: usize = 4 * JOBS_FILE_BYTES_MAX;
 /// A comparison may include the changes of the commits in between.
-const COMPARISON_BYTES_MAX: usize = 8 << 20;
+pub(super) const COMPARISON_BYTES_MAX: usize = 8 << 20;
 /// The refusals of GitHub and GitLab for histories that share no commit.
 const UNRELATED: [&str; 2] = ["No common ancestor", "Merge Base Not Found"];
 /// A message is not worth a longer delay of the jobs.

@@ -15,6 +15,7 @@ pub(super) enum Subject {
     Access,
     Name,
     Poll,
+    Schedules,
     Task,
 }
 

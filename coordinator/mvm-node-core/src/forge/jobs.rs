@@ -6,7 +6,7 @@ use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use mvm_push::{Check, ForgeApi, ForgeError, Kind, Push, Refs, Reply, Status, World};
 use mvm_queue_core::{Answer, Change, Command, JobId, Outcome, Query, RequestId, UnixMillis};
 
-use super::{Forges, contents, refs, status};
+use super::{Forges, changes, contents, refs, status};
 use crate::{
     consensus::{Barrier, Proposal, Reading},
     id::{self, IdMaker},
@@ -124,6 +124,17 @@ impl<S: Store> ForgeApi for Jobs<'_, S> {
         commit: &'a str,
     ) -> Reply<'a, bool> {
         contents::contains(self, repository, head, commit)
+            .map_err(|error| error.to_string())
+            .boxed()
+    }
+
+    fn changed<'a>(
+        &'a self,
+        repository: &'a Repository,
+        base: &'a str,
+        head: &'a str,
+    ) -> Reply<'a, Vec<String>> {
+        changes::paths(self, repository, base, head)
             .map_err(|error| error.to_string())
             .boxed()
     }

@@ -4,6 +4,7 @@
 //! Rate limits and the labels of hosts are replicated records. Problems are kept by the node that
 //! sees them.
 
+mod changes;
 mod contents;
 mod health;
 mod http;

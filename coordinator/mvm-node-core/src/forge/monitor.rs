@@ -1,10 +1,10 @@
-//! The periodic work for repositories. Every node checks its token. The leader also polls, follows
-//! the progress of jobs, and retries the reports that were given up.
+//! The periodic work for repositories. Every node checks its token. The leader also polls, fires
+//! schedules, follows the progress of jobs, and retries the reports that were given up.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mvm_push::{ForgeError, poll, suspend_tags};
+use mvm_push::{ForgeError, Schedules, poll, suspend_tags};
 use mvm_queue_core::{Change, Job, JobState, Lookup};
 use mvm_text::quoted;
 use serde_json::Value;
@@ -25,6 +25,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// A check counts against the token's rate limit, for each node and repository.
 const CHECK_INTERVAL: Duration = Duration::from_mins(10);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// Unless polls are more frequent.
+const SCHEDULE_INTERVAL: Duration = Duration::from_mins(1);
 const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
 const RETRIED_FOR_MS: i64 = 7 * 24 * 3_600_000;
 
@@ -69,6 +71,8 @@ struct LastRun {
     is_token_refused: bool,
     poll: Option<Instant>,
     has_suspended_tags: bool,
+    firing: Option<Instant>,
+    schedules: Schedules,
 }
 
 /// An error is the store's, and so no problem of the repository.
@@ -82,6 +86,9 @@ async fn run_due<S: Store>(
     let polls = leads && !repository.poll_interval.is_zero();
     if !polls {
         health.set(repository, Subject::Poll, None);
+    }
+    if !leads {
+        health.set(repository, Subject::Schedules, None);
     }
     let polls_tags = polls && repository.uses_tags();
     if leads && !polls_tags && !last.has_suspended_tags {
@@ -108,7 +115,9 @@ async fn run_due<S: Store>(
     let must_check = is_due(last.check, interval) || token != last.checked_token;
     // GitLab can ban an address whose Git requests keep failing to authenticate.
     let must_poll = polls && !last.is_token_refused && is_due(last.poll, repository.poll_interval);
-    if !(must_check || must_poll)
+    let must_fire =
+        leads && !last.is_token_refused && (must_poll || is_due(last.firing, SCHEDULE_INTERVAL));
+    if !(must_check || must_poll || must_fire)
         || paused_until(jobs, repository, Traffic::Write, &token)
             .await?
             .is_some()
@@ -130,6 +139,11 @@ async fn run_due<S: Store>(
             poll(jobs, repository).await,
         );
         last.poll = Some(Instant::now());
+    }
+    if must_fire {
+        let fired = last.schedules.fire(jobs, repository).await;
+        record(Subject::Schedules, "start the scheduled jobs", fired);
+        last.firing = Some(Instant::now());
     }
     if must_check {
         let access = check_access(jobs, repository).await;
@@ -185,10 +199,10 @@ async fn retry_dead_tasks<S: Store>(
 ) -> Result<(), String> {
     let ours = |task: Job| {
         let dead = Task::of(&task.spec)?;
-        // A poll finds a branch again, but no fork. A release must not start days later.
+        // A poll finds a branch again, but no pull request. A release must not start days later.
         let is_wanted = dead.push().repository.identity() == repository.url.identity()
             && task.created_at_ms.0 >= id::now().0 - RETRIED_FOR_MS
-            && (dead.push().fork || dead.into_check().is_some());
+            && (dead.push().is_request() || dead.into_check().is_some());
         is_wanted.then_some(task.id)
     };
     let dead = jobs.world().find(Lookup::State(JobState::Dead)).await?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mvm_push::{Requested, RerunError, World, is_of_push, rerun_result};
+use mvm_push::{Requested, RerunError, Starter, World, is_of_push, rerun_result};
 use mvm_queue_core::{JobId, RequestId};
 use tokio::time::{Instant, sleep};
 
@@ -19,8 +19,9 @@ pub(crate) async fn rerun(
     id: &JobId,
     request: &RequestId,
     force: bool,
+    user: &Starter,
 ) -> Result<JobId, RerunError> {
-    let requested = mvm_push::rerun(world, repositories, id, request, force).await?;
+    let requested = mvm_push::rerun(world, repositories, id, request, force, user).await?;
     new_job(world, requested).await
 }
 
@@ -30,13 +31,14 @@ pub(crate) async fn retry<S: Store>(
     repositories: &[Repository],
     id: &JobId,
     request: &RequestId,
+    user: &Starter,
 ) -> Result<Option<JobId>, RerunError> {
     // A job's key never changes, so other jobs need no read from the leader.
     let known = jobs.local().world().get(id).await.ok().flatten();
     if known.map_or(repositories.is_empty(), |job| !is_of_push(&job)) {
         return Ok(None);
     }
-    match mvm_push::retry(jobs, repositories, id, request).await? {
+    match mvm_push::retry(jobs, repositories, id, request, user).await? {
         Some(requested) => new_job(jobs, requested).await.map(Some),
         None => Ok(None),
     }

@@ -63,6 +63,7 @@ pub(super) fn request(
         Status::Running => ("pending", "running", "Queued or running"),
         Status::Passed => ("success", "success", "Passed"),
         Status::PassedWithoutArtifacts => ("success", "success", "Passed, but kept no artifacts"),
+        Status::Skipped(reason) => ("success", "success", reason.as_str()),
         Status::Failed => ("failure", "failed", "Failed"),
         Status::Cancelled => ("error", "canceled", "Cancelled"),
         Status::Withdrawn(text) => ("error", "canceled", text.as_str()),

@@ -85,7 +85,7 @@ fn deliver(
         headers.map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap())),
     );
     let delivery = webhook::read(&repositories, &Health::default(), &headers, body.as_bytes())?;
-    let jobs = specs(&repositories[0], delivery.task.push())
+    let jobs = specs(&repositories[0], delivery.tasks[0].push())
         .into_iter()
         .map(|spec| spec.payload);
     let jobs = jobs
@@ -125,11 +125,14 @@ fn pushes_are_verified_and_select_jobs_by_branch() {
         let form = url::form_urlencoded::Serializer::new(String::new())
             .append_pair("payload", &main)
             .finish();
-        assert_eq!(send(&form).unwrap().0.task.push(), first.task.push());
+        assert_eq!(
+            send(&form).unwrap().0.tasks[0].push(),
+            first.tasks[0].push()
+        );
         for branch in ["--upload-pack=x", "$(id)"] {
             let (other, jobs) = send(&push(&format!("refs/heads/{branch}"), "a")).unwrap();
             assert_eq!(
-                (&*other.task.push().branch, jobs),
+                (&*other.tasks[0].push().branch, jobs),
                 (branch, json!([["test", "hush"]]))
             );
             assert_ne!(other.id, first.id);
@@ -183,7 +186,8 @@ fn a_fork_gets_no_secrets_and_no_job_of_a_branch() {
             deliver(forge, event, "hush", &body(forge, fields))
         };
         for source in [json!(2), Value::Null] {
-            let (Delivery { task, .. }, jobs) = send(new, source).unwrap();
+            let (Delivery { tasks, .. }, jobs) = send(new, source).unwrap();
+            let task = &tasks[0];
             let push = task.push();
             assert_eq!(
                 (&*push.branch, &push.revision, push.fork, push.updated_ms),
@@ -192,11 +196,11 @@ fn a_fork_gets_no_secrets_and_no_job_of_a_branch() {
             assert_eq!(jobs, json!([["test", null]]));
             assert_eq!(push.pull_request, Some(7));
         }
-        let own = send(new, json!(1)).unwrap().0.task;
+        let own = send(new, json!(1)).unwrap().0.tasks.remove(0);
         assert!(matches!(own, Task::Reconcile(push) if push.branch == "main" && !push.fork));
         let close = if forge == "gitlab" { "close" } else { "closed" };
         assert_eq!(
-            send(close, json!(2)).unwrap().0.task.push().revision,
+            send(close, json!(2)).unwrap().0.tasks[0].push().revision,
             NO_COMMIT
         );
         assert!(matches!(send(close, json!(1)), Err(NoJobs::Ignored(_))));
@@ -361,12 +365,15 @@ fn forks_can_go_to_other_workers() {
 fn gitea_has_its_own_events_for_deletions_and_agit() {
     let send = |event, fields| deliver("gitea", event, "hush", &body("gitea", fields));
     let deleted = |kind| send("delete", json!({ "ref": "main", "ref_type": kind }));
-    assert_eq!(deleted("branch").unwrap().0.task.push().revision, NO_COMMIT);
+    assert_eq!(
+        deleted("branch").unwrap().0.tasks[0].push().revision,
+        NO_COMMIT
+    );
     assert!(matches!(deleted("tag"), Err(NoJobs::Ignored(_))));
     let head = json!({ "ref": "refs/pull/7/head", "sha": "a".repeat(40), "repo": { "id": 1 } });
     let request = json!({ "head": head, "base": { "repo": { "id": 1 } } });
     let event = json!({ "action": "opened", "number": 7, "pull_request": request });
-    assert!(send("pull_request", event).unwrap().0.task.push().fork);
+    assert!(send("pull_request", event).unwrap().0.tasks[0].push().fork);
 }
 
 #[test]
@@ -423,7 +430,7 @@ fn gitlabs_test_delivery_moves_no_ref() {
             "ref": name, "before": old, "after": new, "checkout_sha": new, "commits": commits,
         });
         let delivery = deliver("gitlab", "Push Hook", "hush", &body("gitlab", fields));
-        delivery.map(|(it, _)| it.task.push().before.clone().unwrap())
+        delivery.map(|(it, _)| it.tasks[0].push().before.clone().unwrap())
     };
     let sample = [&new, &middle, &old];
     assert_eq!(before("refs/heads/main", &[&middle, &new]).unwrap(), old);
@@ -451,7 +458,7 @@ fn a_tag_has_its_own_task_with_the_commit_and_its_first_line() {
         fields["ref"] = json!("refs/tags/v1");
         fields["after"] = json!("1".repeat(40));
         let (delivery, jobs) = deliver(forge, event, "hush", &body(forge, fields)).unwrap();
-        let task = json!(delivery.task);
+        let task = json!(delivery.tasks[0]);
         assert_eq!(jobs, json!([["deploy", null]]));
         assert_eq!(
             json!(["task", "revision", "message", "author"].map(|key| &task[key])),

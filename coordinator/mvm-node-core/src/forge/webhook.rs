@@ -12,14 +12,15 @@ use super::{
     http::excerpt,
     signature::{header, is_verified, json},
 };
-use crate::repository::{BRANCH_BYTES_MAX, Forge, NO_COMMIT, Repository, is_commit};
+use crate::repository::{BRANCH_BYTES_MAX, Base, Forge, NO_COMMIT, Repository, is_commit};
 
 /// A verified webhook that starts or cancels jobs.
 #[derive(Debug)]
 pub(crate) struct Delivery {
     /// The same for each repetition.
     pub(crate) id: String,
-    pub(crate) task: Task,
+    /// At least one. A pull request within the repository concerns its branch and its own jobs.
+    pub(crate) tasks: Vec<Task>,
 }
 
 /// The reason why a webhook starts no job.
@@ -91,8 +92,9 @@ pub(crate) fn read(
         ));
     };
     health.confirm_name(repository, project);
-    let task = parse(&payload, repository.url.clone())?;
-    if !repository.may_have_jobs(task.push()) {
+    let mut tasks = parse(&payload, repository.url.clone())?;
+    tasks.retain(|task| repository.may_have_jobs(task.push()));
+    if tasks.is_empty() {
         return Err(NoJobs::Ignored(
             "no job is configured for this branch or tag, or for forks",
         ));
@@ -109,10 +111,10 @@ pub(crate) fn read(
         .update(given.unwrap_or_default().as_bytes())
         .finalize()
         .to_string();
-    Ok(Delivery { id, task })
+    Ok(Delivery { id, tasks })
 }
 
-fn ref_push(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
+fn ref_push(payload: &Value, repository: RepositoryUrl) -> Result<Vec<Task>, NoJobs> {
     let full_name = text(payload, "/ref")?;
     let (kind, name) = [Kind::Branch, Kind::Tag]
         .into_iter()
@@ -136,12 +138,12 @@ fn ref_push(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> 
     let head = commits
         .find(|it| it["id"] == revision)
         .unwrap_or(&payload["head_commit"]);
-    Ok(task_of(Push {
+    Ok(vec![task_of(Push {
         before,
         forced: payload["forced"].as_bool(),
         tag: kind == Kind::Tag,
         ..push_to(repository, name, revision)?.with_commit(head)
-    }))
+    })])
 }
 
 /// GitLab's test delivery lists the default branch's latest commits, from `after` back to `before`.
@@ -153,7 +155,7 @@ fn is_gitlab_test(payload: &Value) -> bool {
 }
 
 /// Gitea sends only this event for a deleted branch.
-fn deletion(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
+fn deletion(payload: &Value, repository: RepositoryUrl) -> Result<Vec<Task>, NoJobs> {
     let kind = match payload["ref_type"].as_str() {
         Some("branch") => Kind::Branch,
         Some("tag") => Kind::Tag,
@@ -161,21 +163,23 @@ fn deletion(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> 
     };
     let name = text(payload, "/ref")?;
     let name = name.strip_prefix(kind.prefix()).unwrap_or(name);
-    Ok(task_of(Push {
+    Ok(vec![task_of(Push {
         tag: kind == Kind::Tag,
         ..push_to(repository, name, NO_COMMIT.into())?
-    }))
+    })])
 }
 
-fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
+fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Vec<Task>, NoJobs> {
+    let changes = &payload["changes"];
+    let head = || commit(payload, "/pull_request/head/sha");
+    let request = &payload["pull_request"];
+    let has_new_base = changes["base"].is_object() || changes["ref"].is_object();
     let revision = match text(payload, "/action")? {
-        "opened" | "reopened" | "synchronize" | "synchronized" => {
-            commit(payload, "/pull_request/head/sha")?
-        }
+        "opened" | "reopened" | "synchronize" | "synchronized" => head()?,
+        "edited" if has_new_base && request["state"] != "closed" => head()?,
         "closed" => NO_COMMIT.into(),
         _ => return Err(NO_NEW_COMMIT),
     };
-    let request = &payload["pull_request"];
     let branch = request["head"]["ref"].as_str();
     // An AGit request has no branch. Any reader can make one, so it is trusted like a fork.
     let is_agit = branch.is_some_and(|name| name.starts_with("refs/pull/"));
@@ -183,63 +187,82 @@ fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJo
         &request["head"]["repo"]["id"],
         &request["base"]["repo"]["id"],
     ) && !is_agit;
-    let push = match is_own {
-        true => request_of_branch(repository, branch, revision)?,
-        false => Push {
-            before: commit(payload, "/before").ok(),
-            updated_ms: updated_ms(request),
-            fork: true,
-            ..Push::new(repository, fork_branch(&payload["number"])?, revision)
-        },
+    let push = Push {
+        before: commit(payload, "/before").ok(),
+        updated_ms: updated_ms(request),
+        base: base(&request["base"]["ref"], commit(request, "/base/sha").ok()),
+        ..request_from(repository, is_own, branch, &payload["number"], revision)?
     };
     // The event does not describe the commit.
     let push = push.described(request["title"].as_str(), request["user"]["login"].as_str());
-    Ok(task_of_request(push, &payload["number"]))
+    tasks_of_request(push)
 }
 
-fn merge_request(payload: &Value, repository: RepositoryUrl) -> Result<Task, NoJobs> {
+fn merge_request(payload: &Value, repository: RepositoryUrl) -> Result<Vec<Task>, NoJobs> {
     let request = &payload["object_attributes"];
     let before = commit(request, "/oldrev").ok();
-    let revision = match (request["action"].as_str(), &before) {
-        (Some("open" | "reopen"), _) | (Some("update"), Some(_)) => {
+    let has_new_base =
+        payload["changes"]["target_branch"].is_object() && request["state"] == "opened";
+    let revision = match (request["action"].as_str(), before.is_some() || has_new_base) {
+        (Some("open" | "reopen"), _) | (Some("update"), true) => {
             commit(payload, "/object_attributes/last_commit/id")?
         }
         (Some("close" | "merge"), _) => NO_COMMIT.into(),
         _ => return Err(NO_NEW_COMMIT),
     };
-    let push = match is_same(&request["source_project_id"], &request["target_project_id"]) {
-        true => request_of_branch(repository, request["source_branch"].as_str(), revision)?,
-        false => Push {
-            before,
-            updated_ms: updated_ms(request),
-            fork: true,
-            ..Push::new(repository, fork_branch(&request["iid"])?, revision)
-        },
+    let is_own = is_same(&request["source_project_id"], &request["target_project_id"]);
+    let branch = request["source_branch"].as_str();
+    let push = Push {
+        before,
+        updated_ms: updated_ms(request),
+        base: base(&request["target_branch"], None),
+        ..request_from(repository, is_own, branch, &request["iid"], revision)?
     };
-    Ok(task_of_request(
-        push.with_commit(&request["last_commit"]),
-        &request["iid"],
-    ))
+    tasks_of_request(push.with_commit(&request["last_commit"]))
 }
 
-/// A request within the repository stands in for the push, of which a forge may send no event.
-fn task_of_request(mut push: Push, number: &Value) -> Task {
-    push.pull_request = number.as_u64();
-    match push.fork {
-        true => task_of(push),
-        false => Task::Reconcile(push),
-    }
-}
-
-fn request_of_branch(
+fn request_from(
     repository: RepositoryUrl,
+    is_own: bool,
     branch: Option<&str>,
+    number: &Value,
     revision: String,
 ) -> Result<Push, NoJobs> {
-    let branch = branch
-        .filter(|_| revision != NO_COMMIT)
-        .ok_or(NO_NEW_COMMIT)?;
-    push_to(repository, branch, revision)
+    let push = match is_own {
+        true => push_to(repository, branch.ok_or(NO_NEW_COMMIT)?, revision)?,
+        false => Push::new(repository, fork_branch(number)?, revision),
+    };
+    Ok(Push {
+        fork: !is_own,
+        pull_request: number.as_u64(),
+        ..push
+    })
+}
+
+fn base(branch: &Value, commit: Option<String>) -> Option<Base> {
+    let is_valid = |name: &&str| name.len() <= BRANCH_BYTES_MAX && !name.contains('\0');
+    let branch = branch.as_str().filter(is_valid)?.to_owned();
+    Some(Base { branch, commit })
+}
+
+/// A request within the repository also stands in for the push, of which a forge may send no event.
+fn tasks_of_request(push: Push) -> Result<Vec<Task>, NoJobs> {
+    let mut tasks = Vec::new();
+    if !push.fork && push.revision != NO_COMMIT {
+        tasks.push(Task::Reconcile(Push {
+            before: None,
+            updated_ms: None,
+            base: None,
+            ..push.clone()
+        }));
+    }
+    if push.is_request() && push.pull_request.is_some() {
+        tasks.push(task_of(push));
+    }
+    match tasks.is_empty() {
+        true => Err(NO_NEW_COMMIT),
+        false => Ok(tasks),
+    }
 }
 
 fn push_to(repository: RepositoryUrl, branch: &str, revision: String) -> Result<Push, NoJobs> {

@@ -65,6 +65,7 @@ impl From<RerunError> for Problem {
             RerunError::Refused(detail) => {
                 Self::new(status, "urn:mvm-ci:cannot-rerun", title, detail)
             }
+            RerunError::Forbidden(detail) => Self::out_of_scope(detail),
             // The task that makes the new job may have been stored.
             RerunError::Unavailable(detail) => Self {
                 detail,

@@ -12,6 +12,7 @@ use axum::{
     response::Response,
 };
 use mvm_api_core::{Changed, Rerun};
+use mvm_push::Starter;
 use mvm_queue_core::{Answer, Change, Effect, Job, JobId, JobState, Query, Refusal, RequestId};
 
 use super::{
@@ -20,7 +21,11 @@ use super::{
     sorted_json::Sorted,
     store_calls::{NamedJob, mismatch, of_request, propose, read, request_id},
 };
-use crate::{auth::Identity, forge, store::Store};
+use crate::{
+    auth::{Identity, Scope},
+    forge,
+    store::Store,
+};
 
 /// Begins the idempotency keys of copies. A client that could use such a key would choose the
 /// inputs of another client's job.
@@ -30,12 +35,13 @@ pub(super) const COPY_KEY_PREFIX: &str = "mvm-ci.rerun:";
 pub(super) async fn rerun<S: Store>(
     State(app): State<Arc<App<S>>>,
     NamedJob(job): NamedJob,
+    identity: Option<Extension<Identity>>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let Rerun { force } = body::json(&headers, body).await?;
     let request = request_id(&app, &headers)?;
-    let new = run_again(&app, &request, &job, force).await;
+    let new = run_again(&app, identity.as_deref(), &request, &job, force).await;
     let new = new.map_err(|problem| problem.of_request(&request))?;
     let location = [(header::LOCATION, format!("/api/v1/jobs/{}", new.id))];
     Ok(of_request(
@@ -48,10 +54,11 @@ pub(super) async fn rerun<S: Store>(
 pub(super) async fn retry<S: Store>(
     State(app): State<Arc<App<S>>>,
     NamedJob(job): NamedJob,
+    identity: Option<Extension<Identity>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let request = request_id(&app, &headers)?;
-    let changed = try_again(&app, &request, &job).await;
+    let changed = try_again(&app, identity.as_deref(), &request, &job).await;
     let changed = changed.map_err(|problem| problem.of_request(&request))?;
     Ok(of_request(Sorted(changed), &request))
 }
@@ -87,6 +94,7 @@ pub(super) async fn release_as<S: Store>(
 /// Makes a new job for one that has ended. The same `request` gives the same job.
 pub(super) async fn run_again<S: Store>(
     app: &App<S>,
+    identity: Option<&Identity>,
     request: &RequestId,
     id: &JobId,
     force: bool,
@@ -97,18 +105,29 @@ pub(super) async fn run_again<S: Store>(
         return copy::submit(app, request, job).await;
     }
     let repositories = app.host.repositories.get();
-    let new = forge::rerun(&app.jobs(), &repositories, id, request, force).await?;
+    let new = forge::rerun(
+        &app.jobs(),
+        &repositories,
+        id,
+        request,
+        force,
+        &starter(identity),
+    )
+    .await?;
     Ok(with_state(app, new).await)
 }
 
 /// Retries a job in place, unless it belongs to a push that needs a new job for it.
 pub(super) async fn try_again<S: Store>(
     app: &App<S>,
+    identity: Option<&Identity>,
     request: &RequestId,
     id: &JobId,
 ) -> Result<Changed, Problem> {
     let repositories = app.host.repositories.get();
-    if let Some(new) = forge::retry(&app.jobs(), &repositories, id, request).await? {
+    if let Some(new) =
+        forge::retry(&app.jobs(), &repositories, id, request, &starter(identity)).await?
+    {
         return Ok(with_state(app, new).await);
     }
     let change = Change::Retry {
@@ -121,6 +140,14 @@ pub(super) async fn try_again<S: Store>(
             state: JobState::Pending,
         }),
         other => Err(mismatch(&other)),
+    }
+}
+
+/// A node without tokens lets everybody use all routes.
+fn starter(identity: Option<&Identity>) -> Starter {
+    Starter {
+        name: identity.map_or("anonymous", |it| &it.name).to_owned(),
+        is_admin: identity.is_none_or(|it| it.may(Scope::Admin)),
     }
 }
 

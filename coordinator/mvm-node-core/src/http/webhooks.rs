@@ -1,4 +1,4 @@
-//! `POST /api/v1/webhooks`: stores a push with one write, and leaves the rest to [`crate::forge`].
+//! `POST /api/v1/webhooks`: stores a push, and leaves the rest to [`crate::forge`].
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -67,7 +67,7 @@ pub(super) async fn receive<S: Store>(
             }),
         ))
     };
-    let Delivery { id, task } = match read.map_err(|error| Problem::broken(error.to_string()))? {
+    let Delivery { id, tasks } = match read.map_err(|error| Problem::broken(error.to_string()))? {
         Ok(delivery) => delivery,
         Err(NoJobs::Ignored(why)) => return answer(StatusCode::OK, None, why),
         Err(NoJobs::Invalid(why)) => {
@@ -82,7 +82,7 @@ pub(super) async fn receive<S: Store>(
         }
     };
     // The task outlives the request on purpose.
-    match timeout(ANSWER_WITHIN, tokio::spawn(store(app, task, id))).await {
+    match timeout(ANSWER_WITHIN, tokio::spawn(store_all(app, tasks, id))).await {
         Ok(Ok(Some(Stored::New(task)))) => {
             answer(StatusCode::ACCEPTED, Some(task), "the push is stored")
         }
@@ -125,11 +125,26 @@ enum Stored {
     NotUpgraded,
 }
 
-async fn store<S: Store>(app: Arc<App<S>>, task: Task, delivery: String) -> Option<Stored> {
+/// Returns what became of the first task.
+async fn store_all<S: Store>(app: Arc<App<S>>, tasks: Vec<Task>, id: String) -> Option<Stored> {
+    let mut first = None;
+    for task in tasks {
+        let cause = match task.push().is_beside_branch() {
+            true => format!("request {id}"),
+            false => id.clone(),
+        };
+        first = first.or(Some(store(&app, task, cause).await?));
+    }
+    first
+}
+
+async fn store<S: Store>(app: &App<S>, task: Task, delivery: String) -> Option<Stored> {
     let (began, jobs) = (Instant::now(), app.jobs());
     loop {
         let attempt = async {
-            if !matches!(task, Task::Dispatch(_)) && !jobs.world().is_upgraded().await? {
+            if !matches!(task, Task::Dispatch(_)) && !jobs.world().is_upgraded().await?
+                || task.push().is_beside_branch() && !jobs.world().has_triggers().await?
+            {
                 return Ok(Stored::NotUpgraded);
             }
             mvm_push::accept(&jobs, &task, &delivery)

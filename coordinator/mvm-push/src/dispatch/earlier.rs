@@ -116,7 +116,7 @@ pub(super) async fn assign(
     tests_only: bool,
 ) -> Result<Option<JobId>, String> {
     let (push, early) = (task.push(), matches!(task, Task::Reconcile(_)));
-    if push.fork {
+    if push.is_request() {
         return Ok(Some(id.clone()));
     }
     let found_ms = recorded

@@ -7,11 +7,12 @@ use serde::Deserialize;
 use toml::de::{DeTable, Deserializer};
 
 use super::{
-    Commit, PlannedJob, Policy,
+    Commit, PlannedJob, Policy, Trigger,
     job::{JobSettings, KeyError},
     job_list::{JobError, JobList},
+    paths::unused,
     pattern::{is_foreign, mistake},
-    plan::plan,
+    plan::{complete, plan},
     policy::{Permit, check_label, is_same_status, is_secret_name},
     warnings::warnings,
 };
@@ -131,10 +132,45 @@ impl<'a> JobsFile<'a> {
         self.jobs.iter().map(|job| job.name.as_str())
     }
 
+    /// Returns a job's cron line.
+    pub fn schedule(&self, name: &str) -> Option<&str> {
+        self.job(name)?.schedule.as_deref()
+    }
+
+    /// Returns whether a job has `pull_requests`.
+    pub fn is_for_requests(&self, name: &str) -> bool {
+        self.job(name).is_some_and(|it| it.pull_requests.is_some())
+    }
+
+    /// Returns the plan of a job's schedule if it has one, and otherwise that of the commit.
+    pub fn plan_with(&self, name: &str, commit: &Commit) -> Vec<PlannedJob> {
+        let line = self
+            .schedule(name)
+            .filter(|_| commit.trigger == Trigger::Push);
+        self.plan(&Commit {
+            trigger: line.map_or_else(|| commit.trigger.clone(), |it| Trigger::Schedule(it.into())),
+            ..commit.clone()
+        })
+    }
+
+    /// Returns a warning for each pattern of `paths` that matches none of a repository's files.
+    pub fn unused_paths(&self, files: &[&str]) -> Vec<String> {
+        let all = self.jobs.iter().flat_map(|job| {
+            let found = unused(job.paths.as_deref().unwrap_or_default(), files).into_iter();
+            let name = quoted(&job.name);
+            found.map(move |it| format!("job {name}: the path {} matches no file", quoted(it)))
+        });
+        all.collect()
+    }
+
+    fn job(&self, name: &str) -> Option<&JobSettings> {
+        self.jobs.iter().find(|job| job.name == name)
+    }
+
     /// Returns likely mistakes in its jobs, and what a host with these settings would not run.
     pub fn warnings(&self, machines: Option<&Machines>) -> Vec<String> {
         let all = self.jobs.iter().flat_map(|job| {
-            let found = warnings(job, machines).into_iter();
+            let found = warnings(job, &self.jobs, machines).into_iter();
             found.map(move |text| format!("job {}: {text}", quoted(&job.name)))
         });
         all.collect()
@@ -143,13 +179,13 @@ impl<'a> JobsFile<'a> {
     /// Returns the policy's jobs and its own for a commit, each after those that it needs.
     pub fn plan(&self, commit: &Commit) -> Vec<PlannedJob> {
         let own = self.policy.map(|it| it.plan(commit)).unwrap_or_default();
-        plan(own, &self.jobs, commit, |job| match self.policy {
+        complete(plan(own, &self.jobs, commit, |job| match self.policy {
             _ if commit.reference.is_fork() && !job.secrets().is_empty() => {
                 Err("a fork gets no secrets; give the job forks = false".into())
             }
             Some(policy) => policy.permit_file_job(job, &commit.reference),
             None => Ok(Permit::for_file(job)),
-        })
+        }))
     }
 }
 

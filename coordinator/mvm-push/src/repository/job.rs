@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mvm_job_core::{
-    Checkout, MachineJob, Network, Shard, script_command, service_secret, size_label,
+    Checkout, MachineJob, Network, STARTER_VARIABLE, Shard, script_command, service_secret,
+    size_label,
 };
 use mvm_queue_core::JobSpec;
 use mvm_text::quoted;
@@ -13,7 +14,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    Commit, Ref,
+    Commit, Ref, Trigger,
     pattern::{self, Match},
     reference::Selector,
     service::ServiceSettings,
@@ -38,12 +39,23 @@ pub(super) struct JobSettings {
     image: String,
     /// A script for `/bin/sh -e`, or an array of a program and its arguments.
     pub(super) command: Command,
-    /// Patterns of the branches that it runs for. By default all, unless it has `tags`.
+    /// Patterns of the branches that it runs for. By default all, unless it has `tags` or
+    /// `pull_requests`.
     pub(super) branches: Option<Vec<String>>,
     /// Patterns of the tags that it runs for. By default none.
     pub(super) tags: Option<Vec<String>>,
-    /// Whether it runs for forks. By default only without `branches`, `tags` and `deployment`.
+    /// Patterns of the base branches whose pull requests it runs for. By default none.
+    pub(super) pull_requests: Option<Vec<String>>,
+    /// Whether it runs for forks. By default with `pull_requests`, or without `branches`, `tags` and
+    /// `deployment`.
     pub(super) forks: Option<bool>,
+    /// Skip it unless one of these files, directories or patterns has changed. `!` excludes.
+    pub(super) paths: Option<Vec<String>>,
+    /// A cron line in UTC. It then runs at these times on its `branches`, and not for pushes.
+    pub(super) schedule: Option<String>,
+    /// It waits until a user starts it.
+    #[serde(default)]
+    pub(super) manual: bool,
     /// Jobs of the same push that must succeed first. It gets their artifacts, and their needs' too.
     #[serde(default)]
     pub(super) needs: Vec<String>,
@@ -163,6 +175,8 @@ impl JobSettings {
             ("always", self.always),
             ("forks", self.forks == Some(true)),
             ("shards", self.shards.is_some()),
+            ("pull_requests", self.pull_requests.is_some()),
+            ("schedule", self.schedule.is_some()),
         ] {
             if self.deployment && is_set {
                 return Err((key, format!("a deployment cannot have `{key}`")));
@@ -185,6 +199,11 @@ impl JobSettings {
                 ));
             }
         }
+        if self.environment.contains_key(STARTER_VARIABLE) {
+            let problem = format!("{STARTER_VARIABLE} is set only by a manual start");
+            return Err(("environment", problem));
+        }
+        self.check_triggers()?;
         pattern::check(self.selector().branches, self.selector().tags)?;
         for (key, text) in [
             ("time_limit", &self.time_limit),
@@ -203,18 +222,21 @@ impl JobSettings {
     }
 
     pub(super) fn runs_for(&self, reference: &Ref) -> bool {
-        let is_unfiltered = self.branches.is_none() && self.tags.is_none();
-        is_unfiltered && matches!(reference, Ref::Branch(_))
+        self.is_unfiltered() && matches!(reference, Ref::Branch(_))
             || self.selector().matches(reference) >= Match::Wide
     }
 
     pub(super) fn selector(&self) -> Selector<'_> {
-        let is_unfiltered = self.branches.is_none() && self.tags.is_none();
+        let forks = self.pull_requests.is_some() || self.is_unfiltered() && !self.deployment;
         Selector {
             branches: self.branches.as_deref().unwrap_or_default(),
             tags: self.tags.as_deref().unwrap_or_default(),
-            forks: self.forks.unwrap_or(is_unfiltered && !self.deployment),
+            forks: self.forks.unwrap_or(forks),
         }
+    }
+
+    const fn is_unfiltered(&self) -> bool {
+        self.branches.is_none() && self.tags.is_none() && self.pull_requests.is_none()
     }
 
     /// Returns the name of each of its statuses, with the shard.
@@ -285,6 +307,8 @@ impl JobSettings {
             && self.nested_virtualization.is_none()
             && self.grace_period.is_none()
             && self.services.is_empty()
+            && self.pull_requests.is_none()
+            && self.schedule.is_none()
     }
 
     pub(super) const fn has_artifacts(&self) -> bool {
@@ -293,14 +317,25 @@ impl JobSettings {
 
     /// Returns the payload without secrets, shard and inputs.
     pub(super) fn payload(&self, commit: &Commit) -> Result<MachineJob, String> {
+        let mut environment = commit.trigger.variables();
+        let secrets = self.secrets();
+        environment.retain(|name, _| !secrets.contains_key(name));
+        environment.extend(self.environment.clone());
+        let has_history = self.checkout.history || self.checkout.tags;
         Ok(MachineJob {
+            base: match &commit.trigger {
+                Trigger::Request(_, base) if has_history && self.pull_requests.is_some() => {
+                    Some(base.branch.clone())
+                }
+                Trigger::Request(..) | Trigger::Push | Trigger::Schedule(_) => None,
+            },
             name: Some(self.name.clone()),
             image: self.image.clone(),
             command: self.command.words(),
             checkout: self.checkout,
             pull: self.pull,
             network: self.network,
-            environment: self.environment.clone(),
+            environment,
             services: (self.services.iter())
                 .map(|(name, it)| (name.clone(), it.payload()))
                 .collect(),

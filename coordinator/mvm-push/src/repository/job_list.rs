@@ -107,6 +107,15 @@ fn visit(
                 hint.unwrap_or_default()
             )));
         };
+        let schedule = jobs.iter().chain(others.iter()).nth(needed);
+        if let Some(line) = schedule.and_then(|it| it.schedule.as_ref())
+            && jobs[index].schedule.as_ref() != Some(line)
+        {
+            let (need, line) = (quoted(need), quoted(line));
+            return Err(error(format!(
+                "it needs {need}, so it must have schedule = {line} too"
+            )));
+        }
         if needed < jobs.len() {
             visit(jobs, others, needed, path, order)?;
         }

@@ -10,6 +10,7 @@
 mod file;
 mod job;
 mod job_list;
+mod paths;
 mod pattern;
 mod plan;
 mod policy;
@@ -18,6 +19,7 @@ mod reference;
 mod service;
 #[cfg(test)]
 mod tests;
+mod trigger;
 mod trust;
 mod warnings;
 
@@ -38,13 +40,15 @@ pub use self::{
     file::{JOBS_FILE_BYTES_MAX, JobsFile},
     plan::PlannedJob,
     policy::Policy,
-    push::{Push, TASK_KIND},
+    push::{Base, Push, TASK_KIND},
     reference::{Commit, Ref},
+    trigger::Trigger,
     trust::admits,
 };
 use self::{
     job::{JobSettings, Secrets},
     pattern::Match,
+    plan::complete,
     policy::Grant,
 };
 
@@ -326,8 +330,7 @@ impl Repository {
 
     /// Returns false if the push has no jobs, whatever its commit contains.
     pub fn may_have_jobs(&self, push: &Push) -> bool {
-        let reference = Ref::of(push);
-        self.jobs_file.is_some() || self.policy.jobs.iter().any(|job| job.runs_for(&reference))
+        self.jobs_file.is_some() || !self.plan(push, None).is_empty()
     }
 
     /// Returns whether any tag may have jobs.
@@ -339,7 +342,7 @@ impl Repository {
     /// if it has one. An unusable file becomes one refused job with the file's name.
     pub fn plan(&self, push: &Push, file: Option<&[u8]>) -> Vec<PlannedJob> {
         let commit = Commit::of(push);
-        let mut jobs = self.policy.plan(&commit);
+        let mut jobs = complete(self.policy.plan(&commit));
         let Some(name) = &self.jobs_file else {
             return jobs;
         };
@@ -356,9 +359,28 @@ impl Repository {
         };
         match parsed {
             Ok(file) => return file.plan(&commit),
+            // The branch's run shows the error.
+            Err(_) if push.is_beside_branch() => {}
             Err(problem) => jobs.push(PlannedJob::refused(name, &commit, &problem)),
         }
         jobs
+    }
+
+    /// Returns the cron lines at whose times a branch's commit gets a job that is not refused.
+    pub(crate) fn schedules(&self, head: &Push, file: Option<&[u8]>) -> BTreeSet<String> {
+        let parsed = (self.jobs_file.as_ref().zip(file))
+            .and_then(|(name, bytes)| JobsFile::parse(name, bytes, Some(&self.policy)).ok());
+        let own = self.policy.jobs.iter().map(|it| it.schedule.as_deref());
+        let of_file = (parsed.iter()).flat_map(|file| file.names().map(|it| file.schedule(it)));
+        let mut lines = BTreeSet::from_iter(own.chain(of_file).flatten().map(String::from));
+        lines.retain(|line| {
+            let run = Push {
+                schedule: Some(line.clone()),
+                ..head.clone()
+            };
+            self.plan(&run, file).iter().any(|it| it.refusal.is_none())
+        });
+        lines
     }
 }
 

@@ -13,7 +13,9 @@ use super::{
     Commit, ReadSecret,
     job::JobSettings,
     job_list::JobList,
+    paths,
     policy::{Permit, read_secrets},
+    trigger::Selection,
 };
 
 /// A refusal may quote the job file, and must fit into a job's error.
@@ -34,12 +36,15 @@ pub struct PlannedJob {
     pub deployment: bool,
     /// The named target of a deployment, in lower case. All refs of the repository share it.
     pub target: Option<String>,
+    /// Whether it waits until a user starts it.
+    pub manual: bool,
     /// Whether another job needs it.
     pub needed: bool,
     /// Whether a deployment needs it, directly or not.
     pub needed_by_deployment: bool,
     /// The reason why it must not start.
     pub refusal: Option<String>,
+    selection: Selection,
     commit: Commit,
     /// Absent from the entry that reports an unusable job file.
     settings: Option<Arc<JobSettings>>,
@@ -47,20 +52,24 @@ pub struct PlannedJob {
     permit: Option<Permit>,
 }
 
-/// Appends the jobs that run for the commit's ref, each after those that it needs.
+/// Appends the jobs that may run for the commit, each after those that it needs.
 pub(super) fn plan(
     mut planned: Vec<PlannedJob>,
     jobs: &JobList,
     commit: &Commit,
     permit: impl Fn(&JobSettings) -> Result<Permit, String>,
 ) -> Vec<PlannedJob> {
-    for job in jobs.iter().filter(|job| job.runs_for(&commit.reference)) {
+    for job in jobs.iter() {
+        let Some(selection) = job.selection(commit) else {
+            continue;
+        };
         let entry = match permit(job).and_then(|permit| Ok((permit, needs(job, &planned, commit)?)))
         {
             Ok((permit, needs)) => PlannedJob {
                 needs,
                 always: job.always,
                 deployment: job.deployment,
+                manual: job.manual,
                 target: job.target.as_deref().map(str::to_ascii_lowercase),
                 permit: Some(permit),
                 ..PlannedJob::new(&job.name, commit)
@@ -71,10 +80,25 @@ pub(super) fn plan(
         planned.extend(job.instances().into_iter().map(|(name, shard)| PlannedJob {
             name,
             shard,
+            selection,
             settings: Some(Arc::clone(&settings)),
             ..entry.clone()
         }));
     }
+    planned
+}
+
+/// Keeps the jobs that are selected or needed, and marks the needed ones.
+pub(super) fn complete(mut planned: Vec<PlannedJob>) -> Vec<PlannedJob> {
+    let selected = planned
+        .iter()
+        .filter(|it| it.selection == Selection::Always);
+    let needs = BTreeSet::from_iter(selected.flat_map(|it| it.all_needs(&planned)));
+    planned.retain(|job| match job.selection {
+        Selection::Always => true,
+        Selection::IfNeeded => needs.contains(&job.name),
+        Selection::IfRefused => job.refusal.is_some(),
+    });
     let mut rest = &mut planned[..];
     while let [earlier @ .., job] = rest {
         for needed in earlier.iter_mut().filter(|it| job.needs.contains(&it.name)) {
@@ -94,9 +118,8 @@ fn needs(
     for need in &job.needs {
         if planned.iter().all(|it| it.base_name() != need) {
             return Err(format!(
-                "it needs {}, which does not run for {}",
-                quoted(need),
-                commit.reference
+                "it needs {}, which does not run for {commit}",
+                quoted(need)
             ));
         }
     }
@@ -115,9 +138,11 @@ impl PlannedJob {
             always: false,
             deployment: false,
             target: None,
+            manual: false,
             needed: false,
             needed_by_deployment: false,
             refusal: None,
+            selection: Selection::Always,
             commit: commit.clone(),
             settings: None,
             permit: None,
@@ -155,6 +180,27 @@ impl PlannedJob {
             }
         }
         names
+    }
+
+    /// Returns whether it or a job that it needs is manual.
+    pub(crate) fn needs_start(&self, plan: &[Self]) -> bool {
+        let needs = self.all_needs(plan);
+        self.manual || plan.iter().any(|it| it.manual && needs.contains(&it.name))
+    }
+
+    /// Returns whether it may be skipped.
+    pub fn has_paths(&self) -> bool {
+        self.paths().is_some()
+    }
+
+    /// Returns whether one of the changed paths makes it run.
+    pub(crate) fn is_concerned(&self, changed: &[String]) -> bool {
+        self.paths()
+            .is_none_or(|patterns| changed.iter().any(|it| paths::includes(patterns, it)))
+    }
+
+    fn paths(&self) -> Option<&[String]> {
+        self.admitted().ok()?.0.paths.as_deref()
     }
 
     /// Returns whether it may keep files for the jobs that need it.

@@ -14,7 +14,7 @@ use mvm_text::{duration::show, listed, quoted};
 use serde::Deserialize;
 
 use super::{
-    Commit, PlannedJob, ReadSecret, Ref, RepositorySettings, TASK_KIND,
+    Commit, PlannedJob, Push, ReadSecret, Ref, RepositorySettings, TASK_KIND,
     job::{JOBS_MAX, JobSettings, NAME_BYTES_MAX, check_target, milliseconds},
     job_list::JobList,
     pattern::{self, Match},
@@ -53,6 +53,8 @@ pub(super) struct Grant {
     submodules: Vec<RepositoryUrl>,
     time_limit: Option<String>,
     attempts_max: Option<u32>,
+    schedules: bool,
+    starters: BTreeSet<String>,
 }
 
 /// The terms on which one job runs for one ref.
@@ -197,6 +199,22 @@ impl Policy {
         found
     }
 
+    /// Returns whether the token with this name may start the manual jobs of a push.
+    pub(crate) fn may_start(&self, push: &Push, token: &str) -> bool {
+        self.grants_for(&Ref::of(push))
+            .any(|it| it.starters.contains(token))
+    }
+
+    /// Returns whether a branch, or else any, can have scheduled jobs.
+    pub(crate) fn may_schedule(&self, branch: Option<&str>) -> bool {
+        let jobs = self.jobs.iter().filter(|it| it.schedule.is_some());
+        let grants = self.grants.iter().filter(|it| it.schedules);
+        let mut selectors = (jobs.map(JobSettings::selector)).chain(grants.map(Grant::selector));
+        selectors.any(|it| {
+            branch.is_none_or(|name| it.matches(&Ref::Branch(name.into())) >= Match::Wide)
+        })
+    }
+
     /// Returns the node's own jobs for a commit. Their definition is their permission, except for
     /// their workers, and for submodules, whose addresses are in the commit.
     pub(super) fn plan(&self, commit: &Commit) -> Vec<PlannedJob> {
@@ -253,6 +271,9 @@ impl Policy {
             require(format!("the size {}", quoted(size)), "sizes", &|it| {
                 it.sizes.contains(size)
             })?;
+        }
+        if job.schedule.is_some() {
+            require("a schedule".into(), "schedules", &|it| it.schedules)?;
         }
         if job.network != Network::None {
             require("this network".into(), "networks", &|it| {
@@ -450,11 +471,17 @@ impl Permit {
     }
 }
 
-/// The patterns of a node's own job are also the grant of its secrets.
+/// The patterns of a node's own job are also the grant of its secrets. The bases in its
+/// `pull_requests` grant nothing.
 fn own_secrets(job: &JobSettings, reference: &Ref) -> Result<BTreeMap<String, PathBuf>, String> {
     let files = secret_files(job);
     match job.selector().advice(reference) {
-        _ if reference.is_fork() || files.is_empty() => Ok(BTreeMap::new()),
+        _ if reference.is_fork()
+            || files.is_empty()
+            || !job.runs_for(reference) && job.pull_requests.is_some() =>
+        {
+            Ok(BTreeMap::new())
+        }
         Some(advice) => Err(format!(
             "{advice}: {reference} may not use the secrets of this [[repository.job]]"
         )),

@@ -40,6 +40,21 @@ pub struct Push {
     /// Whether it has removed commits from the ref, if the forge reports that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forced: Option<bool>,
+    /// Set if this is about the pull request's own jobs, and not about those of its branch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base: Option<Base>,
+    /// The cron line, if this is a scheduled run of the branch's head.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
+}
+
+/// The branch that a pull request is to be merged into.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Base {
+    /// Its name.
+    pub branch: String,
+    /// Its commit at the time of the event, if that is known.
+    pub commit: Option<String>,
 }
 
 impl Push {
@@ -57,7 +72,19 @@ impl Push {
             author: None,
             pull_request: None,
             forced: None,
+            base: None,
+            schedule: None,
         }
+    }
+
+    /// Returns whether it is the run of a pull request, whose head only the events tell.
+    pub const fn is_request(&self) -> bool {
+        self.fork || self.base.is_some()
+    }
+
+    /// Returns whether its commit also has the run of a push to the branch.
+    pub const fn is_beside_branch(&self) -> bool {
+        !self.fork && (self.base.is_some() || self.schedule.is_some())
     }
 
     /// Takes the message and the author from a commit in a webhook or in a forge's API.

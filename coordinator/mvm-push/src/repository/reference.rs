@@ -6,7 +6,7 @@ use mvm_job_core::{MachineJob, RepositoryUrl};
 use mvm_text::quoted;
 
 use super::{
-    NO_COMMIT, Push,
+    NO_COMMIT, Push, Trigger,
     pattern::{Match, advice},
 };
 
@@ -30,6 +30,8 @@ pub struct Commit {
     pub revision: String,
     /// The ref that it was pushed to.
     pub reference: Ref,
+    /// The reason why it gets jobs.
+    pub trigger: Trigger,
 }
 
 impl Ref {
@@ -101,6 +103,20 @@ impl fmt::Display for Ref {
     }
 }
 
+impl fmt::Display for Commit {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reference = &self.reference;
+        match &self.trigger {
+            Trigger::Push => write!(formatter, "{reference}"),
+            Trigger::Request(_, base) => {
+                let base = quoted(&base.branch);
+                write!(formatter, "a pull request from {reference} into {base}")
+            }
+            Trigger::Schedule(_) => write!(formatter, "this schedule of {reference}"),
+        }
+    }
+}
+
 impl Commit {
     /// Returns a commit for jobs that are only checked.
     pub fn example(reference: Ref) -> Self {
@@ -110,6 +126,7 @@ impl Commit {
                 .expect("the URL is valid"),
             revision: NO_COMMIT.into(),
             reference,
+            trigger: Trigger::Push,
         }
     }
 
@@ -118,6 +135,7 @@ impl Commit {
             repository: push.repository.clone(),
             revision: push.revision.clone(),
             reference: Ref::of(push),
+            trigger: Trigger::of(push),
         }
     }
 

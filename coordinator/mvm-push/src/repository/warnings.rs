@@ -6,12 +6,17 @@ use mvm_text::quoted;
 use super::{
     Commit, Ref,
     job::{Command, JobSettings},
+    job_list::JobList,
     pattern::mistake,
 };
 
 const SHELLS: [&str; 6] = ["sh", "ash", "bash", "dash", "ksh", "zsh"];
 
-pub(super) fn warnings(job: &JobSettings, machines: Option<&Machines>) -> Vec<String> {
+pub(super) fn warnings(
+    job: &JobSettings,
+    all: &JobList,
+    machines: Option<&Machines>,
+) -> Vec<String> {
     let mut found = Vec::new();
     match &job.command {
         Command::Script(script) if ignores_failures(script) => {
@@ -51,7 +56,28 @@ pub(super) fn warnings(job: &JobSettings, machines: Option<&Machines>) -> Vec<St
             ));
         }
     }
-    if job.forks.is_none() && !job.deployment && job.branches.iter().flatten().any(|it| it == "*") {
+    let always_needs = |other: &&JobSettings| {
+        other.needs.contains(&job.name)
+            && other.paths.is_none()
+            && other.schedule == job.schedule
+            && other.tags.is_none()
+    };
+    if let Some(other) = all
+        .iter()
+        .find(always_needs)
+        .filter(|_| job.paths.is_some())
+    {
+        found.push(format!(
+            "it runs whenever {} does, which needs it and has no `paths`",
+            quoted(&other.name)
+        ));
+    }
+    if job.forks.is_none()
+        && !job.deployment
+        && job.pull_requests.is_none()
+        && job.schedule.is_none()
+        && job.branches.iter().flatten().any(|it| it == "*")
+    {
         found.push("branches = [\"*\"] leaves out forks; set `forks` to true or false".into());
     }
     if let Some(machines) = machines {

@@ -13,6 +13,8 @@ pub enum RerunError {
     Replaced(String),
     /// A rule forbids it.
     Refused(String),
+    /// The job is manual, and the user may not start it.
+    Forbidden(String),
     /// The store or the forge did not answer. The request can be repeated.
     Unavailable(String),
 }

@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 
 use super::RerunError;
 use crate::{
-    World,
+    Starter, World, awaits_start,
     dispatch::{head, received},
     heads,
     history::{History, just_left},
+    is_skipped, is_startable,
     keys::{Role, job_key, name_of, rerun_key},
     plan::{Plan, plan},
     repository::{NO_COMMIT, PlannedJob, Repository},
@@ -28,12 +29,21 @@ pub(crate) async fn perform(
     task: &JobId,
     check: &Check,
     force: bool,
+    started_by: Option<&str>,
 ) -> Result<Value, String> {
     let rerun = Rerun::read(world, repository, check).await?;
     let result = match rerun.permit(force).await {
-        Ok(()) => Ok(rerun.submit(task, force).await?),
+        Ok(()) => Ok(rerun.submit(task, force, started_by).await?),
         Err(RerunError::Unavailable(problem)) => return Err(problem),
-        Err(refusal) => Err(refusal),
+        Err(refusal) => {
+            // An earlier attempt may have submitted needs or other shards, which have no status yet.
+            let submitter = Submitter {
+                current: rerun.current.clone(),
+                ..rerun.submitter(task)
+            };
+            submitter.report(|id| id > task).await?;
+            Err(refusal)
+        }
     };
     Ok(json!(result))
 }
@@ -47,6 +57,8 @@ pub(super) struct Rerun<'a> {
     current: Vec<Job>,
     /// Whether the job stands for the jobs file.
     is_file: bool,
+    /// Whether this is its first, manual start.
+    is_start: bool,
 }
 
 impl<'a> Rerun<'a> {
@@ -59,10 +71,27 @@ impl<'a> Rerun<'a> {
             plan: plan(world, repository, &check.push).await?,
             current: world.current_jobs(check).await?,
             is_file: has_file_error(world, &check.push, &check.name).await?,
+            is_start: (world.get(&check.job).await?).is_some_and(|it| is_startable(&it)),
             world,
             repository,
             check,
         })
+    }
+
+    /// Returns the user's name if the job is manual. Each of its runs needs the permission.
+    pub(super) fn starter(&self, user: &Starter) -> Result<Option<String>, RerunError> {
+        let Check { push, name, .. } = self.check;
+        match self.plan.job(name).filter(|it| it.manual) {
+            None => Ok(None),
+            Some(_) if user.is_admin || self.repository.policy().may_start(push, &user.name) => {
+                Ok(Some(user.name.clone()))
+            }
+            Some(_) => Err(RerunError::Forbidden(format!(
+                "the token {} may not start the manual jobs of {}; see `starters` in the node's [[repository.allow]]",
+                quoted(&user.name),
+                quoted(&push.branch)
+            ))),
+        }
     }
 
     pub(super) async fn permit(&self, force: bool) -> Result<(), RerunError> {
@@ -91,18 +120,23 @@ impl<'a> Rerun<'a> {
                 .iter()
                 .find(|run| needs.contains(name_of(run)) && cannot_succeed(run))
             {
-                return refuse(format!(
-                    "it needs {}, which did not succeed; run job {} again first",
-                    quoted(name_of(need)),
-                    need.id
-                ));
+                let (name, id) = (quoted(name_of(need)), &need.id);
+                return refuse(match awaits_start(need) {
+                    true => format!("it needs {name}, which waits; start job {id} first"),
+                    false => {
+                        format!("it needs {name}, which did not succeed; run job {id} again first")
+                    }
+                });
             }
         }
         let needs = today
             .map(|today| today.all_needs(&self.plan.jobs))
             .unwrap_or_default();
         if let Some(need) = self.plan.jobs.iter().find(|it| {
-            !force && it.deployment && needs.contains(&it.name) && self.run_of(&it.name).is_none()
+            !force
+                && it.deployment
+                && needs.contains(&it.name)
+                && self.run_of(&it.name).is_none_or(is_skipped)
         }) {
             return Err(RerunError::Replaced(format!(
                 "it needs the deployment {}, which has no stored result and would run too",
@@ -127,23 +161,23 @@ impl<'a> Rerun<'a> {
 
     /// Returns the new job. Each decision follows from the stored jobs, so a later attempt
     /// continues where this one stops.
-    async fn submit(&self, task: &JobId, force: bool) -> Result<JobId, String> {
+    async fn submit(
+        &self,
+        task: &JobId,
+        force: bool,
+        started_by: Option<&str>,
+    ) -> Result<JobId, String> {
         let Check {
             push, name, job, ..
         } = self.check;
         let push_id = self.check.push_id();
+        let today = self.plan.job(name);
         let mut submitter = Submitter {
-            world: self.world,
-            repository: self.repository,
-            plan: &self.plan,
-            push,
-            push_id,
-            task,
             forced: force.then_some(name),
-            current: Vec::new(),
+            started: today.map(PlannedJob::base_name).zip(started_by),
+            ..self.submitter(task)
         };
         let is_open = self.run_of(name).is_some_and(|run| run.id == *job);
-        let today = self.plan.job(name);
         let needs = today
             .map(|today| today.all_needs(&self.plan.jobs))
             .unwrap_or_default();
@@ -155,6 +189,14 @@ impl<'a> Rerun<'a> {
             let key = match self.run_of(&planned.name) {
                 Some(run) if is_named && is_open => Some(rerun_key(push, &run.id)),
                 Some(run) if follows && is_outdated(run, planned, &awaited) => {
+                    Some(rerun_key(push, &run.id))
+                }
+                // The other shards of a manual job start with it, and so do the jobs that need it.
+                Some(run)
+                    if awaits_start(run)
+                        && (follows || submitter.starter(planned).is_some())
+                        && submitter.awaited_start(planned).is_none() =>
+                {
                     Some(rerun_key(push, &run.id))
                 }
                 // A worker refuses a deployment whose inputs are incomplete.
@@ -173,6 +215,9 @@ impl<'a> Rerun<'a> {
                         && !planned.deployment
                         && self.has_lost_input(run).await? =>
                 {
+                    Some(rerun_key(push, &run.id))
+                }
+                Some(run) if needs.contains(&planned.name) && is_skipped(run) => {
                     Some(rerun_key(push, &run.id))
                 }
                 Some(run) => {
@@ -194,7 +239,10 @@ impl<'a> Rerun<'a> {
                 None => None,
             };
             if let Some(key) = key {
-                let replaced = match planned.deployment && !is_named {
+                let replaced = match planned.deployment
+                    && !is_named
+                    && submitter.awaited_start(planned).is_none()
+                {
                     true => self.replaced(Some(&planned.name)).await?,
                     false => None,
                 };
@@ -219,6 +267,20 @@ impl<'a> Rerun<'a> {
             .await?;
         let new = self.world.replacement(push, job).await?;
         Ok(new.ok_or("the new job was removed at once")?.id)
+    }
+
+    fn submitter<'b>(&'b self, task: &'b JobId) -> Submitter<'b> {
+        Submitter {
+            world: self.world,
+            repository: self.repository,
+            plan: &self.plan,
+            push: &self.check.push,
+            push_id: self.check.push_id(),
+            task,
+            forced: None,
+            started: None,
+            current: Vec::new(),
+        }
     }
 
     /// Returns whether a finished job got the artifacts of a job that is no longer kept.
@@ -258,7 +320,7 @@ impl<'a> Rerun<'a> {
         let received = received(world, check.push_id()).await?;
         let history = History::read(world, push, received, Default::default()).await?;
         let (listed, mut head) = (world.now(), head(world, repository, push, &history).await?);
-        if head == push.revision && !push.fork {
+        if head == push.revision && !push.is_request() {
             // The forge's list may lag behind its webhooks.
             let recorded = heads::recorded(world, repository, push).await?;
             let owner = recorded.as_ref().and_then(|it| it.task.as_ref());
@@ -267,9 +329,22 @@ impl<'a> Rerun<'a> {
                 _ => recorded.map_or(head, |it| it.commit),
             };
         }
+        // An approval takes time. It holds while the branch has the commit, and the target no
+        // later one.
+        if self.is_start
+            && head != push.revision
+            && head != NO_COMMIT
+            && !push.tag
+            && !push.is_request()
+            && self.is_in_history(&head).await?
+        {
+            head.clone_from(&push.revision);
+        }
         let name = quoted(&push.branch).to_string();
         let cause = match deployment {
-            _ if head == NO_COMMIT && push.fork => Some("the pull request was closed".into()),
+            _ if head == NO_COMMIT && push.is_request() => {
+                Some("the pull request was closed".into())
+            }
             _ if head == NO_COMMIT => Some(format!("{name} was deleted")),
             _ if head != push.revision => Some(format!(
                 "commit {:.8} was replaced: {name} is now at {head:.8}",
@@ -285,6 +360,23 @@ impl<'a> Rerun<'a> {
         };
         let behind = self.turns().behind(repository, job).await?;
         Ok(self.turns().overtaken(job).await?.or(behind))
+    }
+
+    /// Returns whether the commit is in the history of a head, and of the one that is recorded.
+    async fn is_in_history(&self, head: &str) -> Result<bool, String> {
+        let (world, push) = (self.world, &self.check.push);
+        let Some(recorded) = heads::recorded(world, self.repository, push).await? else {
+            return Ok(false);
+        };
+        for head in [head, &recorded.commit] {
+            if !world
+                .contains(self.repository, head, &push.revision)
+                .await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn turns(&self) -> Turns<'_> {
@@ -318,5 +410,7 @@ fn inputs(run: &Job) -> impl Iterator<Item = JobId> {
 }
 
 fn cannot_succeed(job: &Job) -> bool {
-    job.state != JobState::Completed && (job.state.is_finished() || job.cancel_requested)
+    job.state != JobState::Completed
+        && !is_skipped(job)
+        && (job.state.is_finished() || job.cancel_requested)
 }

@@ -4,7 +4,7 @@ use mvm_queue_core::{Job, JobId, JobSpec, JobState, Refusal, RequestId};
 
 use super::{RerunError, perform::Rerun};
 use crate::{
-    TASK_KIND, Task, World, is_unknown,
+    Starter, TASK_KIND, Task, World, is_unknown,
     keys::{Role, is_of_push},
     plan::plan,
     repository::Repository,
@@ -28,6 +28,7 @@ pub async fn rerun(
     id: &JobId,
     request: &RequestId,
     force: bool,
+    user: &Starter,
 ) -> Result<Requested, RerunError> {
     let cause = cause(id, request, force);
     if let Some(task) = world.of_key(key(&[&cause])).await? {
@@ -57,15 +58,15 @@ pub async fn rerun(
     }
     // The task checks this again. But if the forge is down now, nothing should start hours later.
     let repository = repository_of(repositories, &check)?;
-    Rerun::read(world, repository, &check)
-        .await?
-        .permit(force)
-        .await?;
-    let task = world
-        .submit(Task::Rerun { check, force }.spec(&cause))
-        .await?
-        .0;
-    Ok(Requested::Task(task))
+    let rerun = Rerun::read(world, repository, &check).await?;
+    let started_by = rerun.starter(user)?;
+    rerun.permit(force).await?;
+    let task = Task::Rerun {
+        check,
+        force,
+        started_by,
+    };
+    Ok(Requested::Task(world.submit(task.spec(&cause)).await?.0))
 }
 
 /// Runs a push's job again, unless the queue's own retry does the same. Returns `None` if the
@@ -75,6 +76,7 @@ pub async fn retry(
     repositories: &[Repository],
     id: &JobId,
     request: &RequestId,
+    user: &Starter,
 ) -> Result<Option<Requested>, RerunError> {
     let concerns_us =
         |job: &Job| is_of_push(job) && job.spec.kind != TASK_KIND && job.state.is_finished();
@@ -98,7 +100,7 @@ pub async fn retry(
                     to: JobState::Pending,
                 }));
             }
-            rerun(world, repositories, id, request, false)
+            rerun(world, repositories, id, request, false, user)
                 .await
                 .map(Some)
         }
@@ -134,6 +136,7 @@ async fn stays_in_place(
         today.needs.is_empty()
             && !today.needed
             && !today.deployment
+            && !today.manual
             && today.shard.is_none()
             && today.spec(check.push_id(), Vec::new(), &|file| world.secret(file)) == Ok(stored)
     }))

@@ -5,6 +5,7 @@ use super::{
     files::{SECRET, all_needs, is_granted},
     forge::is_tag,
     state::{LEASE_MS, STALL_MS, State},
+    triggers,
     truth::{Origin, Stage, Work},
 };
 
@@ -27,7 +28,7 @@ pub(super) fn claim(state: &State, work: &Work, worker: &str) -> Result<(), Stri
     if work.definition.place.is_some() && !is_deliberate && is_known_as_removed(state, work) {
         return Err(format!("removed: {work} was claimed"));
     }
-    Ok(())
+    triggers::claim(state, work)
 }
 
 fn is_known_as_removed(state: &State, work: &Work) -> bool {

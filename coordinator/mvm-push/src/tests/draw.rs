@@ -6,7 +6,7 @@ use mvm_queue_core::{Job, JobId, JobState};
 
 use super::{
     files::{self, File},
-    forge::{NONE, Request},
+    forge::{Commit, NONE, Request},
     run::{BASE, Run},
     state::{Faults, LEASE_MS, State},
 };
@@ -23,7 +23,17 @@ const REFS: [&[&str]; 6] = [
 
 pub(super) fn run(mut state: State) -> Run {
     let mut rng = state.rng.fork();
-    let files = [(); 2].map(|()| pick(&mut rng, files::ALL));
+    let has_triggers = rng.bool();
+    let all = if has_triggers {
+        files::TRIGGERED
+    } else {
+        files::ALL
+    };
+    let mut files = [(); 2].map(|()| pick(&mut rng, all));
+    // A change of the file runs every job.
+    if has_triggers && rng.bool() {
+        files[1] = files[0];
+    }
     let refs = pick(&mut rng, &REFS);
     let mut run = Run::new(
         state,
@@ -43,6 +53,9 @@ pub(super) fn run(mut state: State) -> Run {
     for _ in 0..ACTIONS {
         let (reference, file) = (pick(&mut rng, refs), pick(&mut rng, &files));
         act(&mut run, &mut rng, reference, file);
+        if has_triggers {
+            trigger(&mut run, &mut rng, reference);
+        }
         let longest = pick(&mut rng, &[300, 3_000, 3_000, 30_000]);
         run.pass(rng.i64(1..longest));
         if run.state.get().verdict.is_err() {
@@ -62,6 +75,25 @@ pub(super) fn run(mut state: State) -> Run {
     run
 }
 
+fn trigger(run: &mut Run, rng: &mut Rng, reference: &'static str) {
+    match (rng.u8(..8), job(run, rng, crate::awaits_start)) {
+        (0, Some(job)) => run.rerun_as("developer", job, rng.bool()),
+        (0..=3, Some(job)) => run.rerun(job, rng.u8(..8) == 0),
+        (0, None) => run.open_request(reference),
+        (1..=4, _) => (0..rng.u8(1..3)).for_each(|_| run.fire()),
+        _ => {}
+    }
+}
+
+fn push(run: &mut Run, rng: &mut Rng, reference: &'static str, parent: Commit, file: File) {
+    let commit = run.push(reference, parent, file);
+    run.state
+        .get()
+        .forge
+        .harmless
+        .extend(rng.bool().then_some(commit));
+}
+
 fn act(run: &mut Run, rng: &mut Rng, reference: &'static str, file: File) {
     let (head, parent, any) = run.state.with(|State { forge, .. }| {
         let head = forge.head(reference).max(BASE);
@@ -77,7 +109,7 @@ fn act(run: &mut Run, rng: &mut Rng, reference: &'static str, file: File) {
     let ended = job(run, rng, |it| it.state.is_finished());
     let waiting = job(run, rng, |it| it.state == JobState::Pending);
     match (rng.u8(..26), held, failed, ended, waiting) {
-        (0..=2, ..) => _ = run.push(reference, parent, file),
+        (0..=2, ..) => push(run, rng, reference, parent, file),
         (3, ..) => run.set(reference, parent),
         (4 | 5, ..) => run.set(reference, any),
         (6, ..) => run.set(reference, NONE),
@@ -100,7 +132,7 @@ fn act(run: &mut Run, rng: &mut Rng, reference: &'static str, file: File) {
         (15..=17, _, Some(job), ..) => run.retry(job),
         (17..=20, _, _, Some(job), _) => run.rerun(job, rng.bool()),
         (21, .., Some(job)) => run.skip(job),
-        _ => _ = run.push(reference, head, file),
+        _ => push(run, rng, reference, head, file),
     }
 }
 

@@ -8,9 +8,9 @@ use super::{
     files::{Definition, all_needs, is_granted},
     forge::{NONE, is_fork, is_tag},
     state::State,
-    truth::{Origin, Stage, Work},
+    truth::{Lane, Origin, Stage, Work},
 };
-use crate::{Deployed, Status};
+use crate::{Deployed, Status, awaits_start, is_skipped};
 
 pub(super) fn check(state: &State, shown: &[Deployed]) -> Result<(), String> {
     if let Some(id) = state.open.first() {
@@ -62,8 +62,11 @@ fn is_true(state: &State, status: &Status, mut runs: Vec<&Work>) -> bool {
     let has_failed = |it: &Work| {
         it.stage == Stage::Failed || state.truth.runs(it, &it.name).any(Work::is_violation)
     };
-    let has_result = |it: &Work| it.stage == Stage::Passed || has_failed(it) || is_dead(it);
-    let latest = BTreeMap::from_iter(runs.iter().map(|it| (&it.reference, *it)));
+    let was_skipped = |it: &Work| is_skipped(state.job(&it.id));
+    let has_result =
+        |it: &Work| it.stage == Stage::Passed || has_failed(it) || is_dead(it) || was_skipped(it);
+    let latest = BTreeMap::from_iter(runs.iter().map(|it| ((&it.reference, it.lane), *it)));
+    let waits = runs.iter().any(|it| awaits_start(state.job(&it.id)));
     let all_passed = latest
         .values()
         .all(|it| it.stage == Stage::Passed && !has_failed(it));
@@ -71,19 +74,20 @@ fn is_true(state: &State, status: &Status, mut runs: Vec<&Work>) -> bool {
         .iter()
         .any(|it| state.truth.violations(it, &it.name).next().is_some());
     runs.retain(|it| has_result(it));
-    let mut results = BTreeMap::from_iter(runs.iter().map(|it| (&it.reference, *it)));
+    let mut results = BTreeMap::from_iter(runs.iter().map(|it| ((&it.reference, it.lane), *it)));
     match status {
-        Status::Passed => {
-            if results.keys().any(|it| !is_fork(it)) {
-                results.retain(|it, _| !is_fork(it));
+        Status::Passed | Status::Skipped(_) => {
+            if results.keys().any(|it| !is_fork(it.0)) {
+                results.retain(|it, _| !is_fork(it.0));
             }
-            !results.is_empty() && results.values().all(|it| !has_failed(it) && !is_dead(it))
+            let is_skip = *status != Status::Passed;
+            runs.iter().any(|it| was_skipped(it) == is_skip)
+                && results.values().all(|it| !has_failed(it) && !is_dead(it))
         }
         Status::Failed => is_violated || (!all_passed && runs.iter().any(|it| has_failed(it))),
         Status::Error(_) | Status::Cancelled | Status::Withdrawn(_) => !all_passed,
-        Status::Queued | Status::Waiting(_) | Status::Running | Status::PassedWithoutArtifacts => {
-            false
-        }
+        Status::Waiting(text) => waits && !all_passed && text.starts_with("Waits"),
+        Status::Queued | Status::Running | Status::PassedWithoutArtifacts => false,
     }
 }
 
@@ -98,6 +102,7 @@ fn is_deployed(state: &State, reference: &str, job: &Definition) -> bool {
     let needs = all_needs(state.forge.file(head), job.name);
     let is_prevented = truth.jobs.values().any(|it| {
         let is_concerned = it.reference == reference
+            && it.lane == Lane::Push
             && it.commit == head
             && (it.name == job.name || needs.contains(&it.name));
         // After a rerun, another ref may have the target.
@@ -110,6 +115,8 @@ fn is_deployed(state: &State, reference: &str, job: &Definition) -> bool {
         is_concerned
             && (it.is_skipped
                 || is_refused
+                || awaits_start(state.job(&it.id))
+                || is_skipped(state.job(&it.id)) && it.name == job.name
                 || truth.violations(it, &it.name).next().is_some()
                 || truth
                     .jobs

@@ -4,6 +4,7 @@ use crate::repository::Repository;
 
 pub(super) const URL: &str = "https://forge.example/team/app";
 pub(super) const SECRET: &str = "the-deploy-key";
+pub(super) const STARTER: &str = "releaser";
 pub(super) const TIME_LIMIT_MS: i64 = 120_000;
 
 pub(super) fn repository(forge: &str) -> Vec<Repository> {
@@ -25,6 +26,8 @@ pub(super) fn repository(forge: &str) -> Vec<Repository> {
         tags = ['v*']
         secrets.KEY = '/key'
         targets = ['live', 'stage']
+        schedules = true
+        starters = ['{STARTER}']
         required_labels = []
         [[allow]]
         branches = ['*']
@@ -65,6 +68,49 @@ pub(super) const BUILT: File = &[
     },
     deployment("deploy", "live", &["build"]),
 ];
+pub(super) const FILTERED: File = &[
+    job("lint", &[]).filtered(),
+    job("build", &[]).filtered(),
+    deployment("deploy", "live", &["build"]).filtered(),
+];
+pub(super) const APPROVED: File = &[
+    deployment("deploy", "live", &["test"]).manual(),
+    Definition {
+        keys: "always = true",
+        ..job("notify", &["deploy"])
+    },
+];
+pub(super) const NIGHTLY: File = &[
+    BUILT[0],
+    Definition {
+        is_scheduled: true,
+        is_sharded: true,
+        refs: "branches = ['*']\nschedule = '* * * * *'",
+        ..job("hunt", &["build"])
+    },
+];
+pub(super) const REVIEWED: File = &[
+    Definition {
+        refs: "branches = ['main']\npull_requests = ['main']",
+        ..job("review", &["test"]).filtered()
+    },
+    Definition {
+        refs: "branches = ['main']\npull_requests = ['main']",
+        keys: "secrets = ['KEY']",
+        ..job("preview", &[])
+    },
+];
+pub(super) const TRIGGERED: &[File] = &[
+    FILTERED,
+    APPROVED,
+    NIGHTLY,
+    REVIEWED,
+    PLAIN,
+    &[FILTERED[1], BUILT[1]],
+    &[SHARDED[0].filtered(), FILTERED[0]],
+    &[SHARDED[0].manual(), SHARDED[1].named()],
+    &[NAMED_CHAIN[0], CHAIN[1], NAMED_CHAIN[2].manual()],
+];
 pub(super) const ALL: &[File] = &[
     PLAIN,
     RENAMED,
@@ -101,6 +147,11 @@ pub(super) struct Definition {
     /// The place, if the file names it. All refs then share it.
     pub(super) target: Option<&'static str>,
     pub(super) is_sharded: bool,
+    pub(super) is_filtered: bool,
+    pub(super) is_manual: bool,
+    pub(super) is_scheduled: bool,
+    /// The keys that select refs, unless it runs for all.
+    refs: &'static str,
     keys: &'static str,
 }
 
@@ -111,6 +162,10 @@ const fn job(name: &'static str, needs: &'static [&'static str]) -> Definition {
         place: None,
         target: None,
         is_sharded: false,
+        is_filtered: false,
+        is_manual: false,
+        is_scheduled: false,
+        refs: "",
         keys: "",
     }
 }
@@ -135,6 +190,20 @@ impl Definition {
         }
     }
 
+    const fn filtered(self) -> Self {
+        Self {
+            is_filtered: true,
+            ..self
+        }
+    }
+
+    const fn manual(self) -> Self {
+        Self {
+            is_manual: true,
+            ..self
+        }
+    }
+
     /// Returns the names of its jobs.
     pub(super) fn names(&self) -> Vec<String> {
         match self.is_sharded {
@@ -150,11 +219,25 @@ impl Definition {
             name, needs, keys, ..
         } = self;
         let target = self.target.map(|it| format!("target = '{it}'"));
+        let all_refs = format!(
+            "branches = ['*']\ntags = ['*']\nforks = {}",
+            self.place.is_none()
+        );
         format!(
             "[[job]]\nname = '{name}'\nimage = 'a'\ncommand = 'a'\nneeds = {needs:?}\n{keys}\n\
-             branches = ['*']\ntags = ['*']\ntime_limit = '{TIME_LIMIT_MS}ms'\n\
-             forks = {}\n{}\n{}\n",
-            self.place.is_none(),
+             time_limit = '{TIME_LIMIT_MS}ms'\n\
+             manual = {}\n{}\n{}\n{}\n{}\n",
+            self.is_manual,
+            if self.refs.is_empty() {
+                &all_refs
+            } else {
+                self.refs
+            },
+            if self.is_filtered {
+                "paths = ['src']"
+            } else {
+                ""
+            },
             target.unwrap_or_default(),
             if self.is_sharded { "shards = 2" } else { "" },
         )

@@ -1,8 +1,8 @@
 //! A forge: its commits, each move of its refs, and the statuses that it shows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::files::{File, URL};
+use super::files::{Definition, File, URL};
 use crate::{Kind, Push, RefValue, Refs, Status};
 
 /// A commit's number, from 1.
@@ -47,6 +47,8 @@ pub(super) struct Move {
 pub(super) struct Forge {
     /// The parent and the job file of each.
     commits: Vec<(Commit, File)>,
+    /// The commits that do not change `src`.
+    pub(super) harmless: BTreeSet<Commit>,
     /// The refs from before the cluster was installed.
     pub(super) initial: BTreeMap<&'static str, Commit>,
     pub(super) moves: Vec<Move>,
@@ -81,6 +83,38 @@ impl Forge {
 
     pub(super) fn contains(&self, head: Commit, commit: Commit) -> bool {
         head == commit || (head != NONE && self.contains(self.parent(head), commit))
+    }
+
+    pub(super) fn text(&self, commit: Commit) -> String {
+        self.file(commit).iter().map(Definition::text).collect()
+    }
+
+    pub(super) fn merge_base(&self, base: Commit, head: Commit) -> Commit {
+        match self.contains(base, head) {
+            true => head,
+            false => self.merge_base(base, self.parent(head)),
+        }
+    }
+
+    /// Returns the content of `src`, and the job file.
+    pub(super) fn version(&self, commit: Commit) -> (Commit, String) {
+        match self.harmless.contains(&commit) {
+            true => (self.version(self.parent(commit)).0, self.text(commit)),
+            false => (commit, self.text(commit)),
+        }
+    }
+
+    pub(super) fn changed(&self, base: Commit, head: Commit) -> Vec<String> {
+        let (old, new) = (
+            self.version(self.merge_base(base, head)),
+            self.version(head),
+        );
+        let all = [
+            ("docs/a", true),
+            ("src/a", old.0 != new.0),
+            ("ci.toml", old.1 != new.1),
+        ];
+        all.iter().filter(|it| it.1).map(|it| it.0.into()).collect()
     }
 
     pub(super) fn moves_of(&self, reference: &str) -> impl Iterator<Item = &Move> {

@@ -19,6 +19,7 @@ mod run;
 mod simulation;
 mod state;
 mod trials;
+mod triggers;
 mod truth;
 mod users;
 mod workers;

@@ -13,10 +13,11 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use mvm_queue_core::{Answer, Change, JobId, Outcome, Query, UnixMillis};
 
 use super::{
-    files::{self, Definition, SECRET},
+    files::{self, SECRET},
     forge::{Request, commit_of},
     state::{Shared, State},
-    truth::{Origin, Stage, Work},
+    triggers,
+    truth::{Lane, Origin, Stage, Work},
 };
 use crate::{
     Check, ForgeApi, ForgeError, Kind, Push, Refs, Reply, Status, TASK_KIND, Task, World,
@@ -67,9 +68,9 @@ impl Node {
         let text = |field| job.spec.payload[field].as_str();
         let (name, commit) = (text("name").unwrap(), commit_of(text("revision").unwrap()));
         let (push, origin) = match task {
-            Task::Rerun { check, force: true } if check.name == name => {
-                (check.push_id(), Origin::ForcedRerun)
-            }
+            Task::Rerun {
+                check, force: true, ..
+            } if check.name == name => (check.push_id(), Origin::ForcedRerun),
             Task::Rerun { check, .. } => (check.push_id(), Origin::Rerun),
             _ => (task_id, Origin::Event),
         };
@@ -77,6 +78,11 @@ impl Node {
             id: id.clone(),
             push: push.clone(),
             reference: text("branch").or(text("tag")).unwrap().into(),
+            lane: match task.push() {
+                push if push.schedule.is_some() => Lane::Schedule,
+                push if push.base.is_some() => Lane::Request,
+                _ => Lane::Push,
+            },
             commit,
             name: name.into(),
             definition: files::definition(state.forge.file(commit), name),
@@ -89,6 +95,7 @@ impl Node {
             "{task_id} submits {work}, target {:?}",
             work.definition.target
         ));
+        state.check(|it| triggers::submission(it, &work, task.push()));
         state.truth.jobs.insert(id, work);
     }
 }
@@ -160,8 +167,7 @@ impl ForgeApi for Node {
         _: &'a str,
     ) -> Reply<'a, Option<Vec<u8>>> {
         Box::pin(self.ask(Request::File, |state| {
-            let jobs = state.forge.file(commit_of(commit)).iter();
-            Some(String::from_iter(jobs.map(Definition::text)).into())
+            Some(state.forge.text(commit_of(commit)).into())
         }))
     }
 
@@ -173,6 +179,17 @@ impl ForgeApi for Node {
     ) -> Reply<'a, bool> {
         Box::pin(self.ask(Request::Compare, |it| {
             it.forge.contains(commit_of(head), commit_of(commit))
+        }))
+    }
+
+    fn changed<'a>(
+        &'a self,
+        _: &'a Repository,
+        base: &'a str,
+        head: &'a str,
+    ) -> Reply<'a, Vec<String>> {
+        Box::pin(self.ask(Request::Compare, |it| {
+            it.forge.changed(commit_of(base), commit_of(head))
         }))
     }
 
@@ -203,6 +220,7 @@ impl ForgeApi for Node {
             state.log(format_args!("status {key:?} for {}: {status:?}", check.job));
             match status {
                 Status::Waiting(text) if text.starts_with("Held") => state.see("a visible hold"),
+                Status::Waiting(text) if text.starts_with("Waits") => {}
                 Status::Waiting(_) => state.see("a wait for a turn"),
                 _ => {}
             }

@@ -15,20 +15,23 @@ use super::{
     forge::{Commit, NONE},
     node::Node,
     state::{Faults, LEASE_MS, Shared, State},
-    workers,
+    triggers, workers,
 };
 use crate::{
-    TASK_KIND, Task,
+    Schedules, TASK_KIND, Task,
     repository::{Forge, Repository, confinement},
 };
 
 /// The commit that the first refs have when the cluster is installed.
 pub(super) const BASE: Commit = 2;
+const INSTALLED_FOR_MS: i64 = 300_000;
 const SETTLES_WITHIN_MS: i64 = 3_600_000;
 
 pub(super) struct Run {
     pub(super) state: Shared,
     pub(super) repositories: Arc<[Repository]>,
+    /// The branches that have a pull request into `main`.
+    pub(super) requests: BTreeSet<&'static str>,
     /// By the time at which they continue.
     activities: BTreeMap<(i64, u64), Activity>,
     spawned: u64,
@@ -51,17 +54,29 @@ impl Run {
         let mut run = Self {
             state: Shared(Arc::new(Mutex::new(state))),
             repositories: repositories.into(),
+            requests: BTreeSet::new(),
             activities: BTreeMap::new(),
             spawned: 0,
         };
         run.poll();
-        run.pass(300_000);
+        run.pass(INSTALLED_FOR_MS);
         run
     }
 
     pub(super) fn poll(&mut self) {
         self.on_node(0, async |node| {
             drop(crate::poll(&node, &node.repositories[0]).await)
+        });
+    }
+
+    /// Looks at the schedules, as a new leader does.
+    pub(super) fn fire(&mut self) {
+        self.on_node(0, async |node| {
+            drop(
+                Schedules::default()
+                    .fire(&node, &node.repositories[0])
+                    .await,
+            )
         });
     }
 
@@ -119,6 +134,9 @@ impl Run {
                 .await
                 .unwrap();
             node.state.get().check(|state| ending::check(state, &shown));
+            node.state
+                .get()
+                .check(|state| triggers::schedules(state, INSTALLED_FOR_MS));
         });
         self.pass(LEASE_MS);
         self.state.get().verdict.clone()

@@ -6,11 +6,11 @@ use super::{
     draw,
     forge::{is_fork, is_tag},
     state::State,
-    truth::{Origin, Stage, Work},
+    truth::{Lane, Origin, Stage, Work},
 };
 use crate::world::Bug;
 
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 200;
 /// Without these, the invariants would hold for lack of an occasion.
 const EVENTS: [&str; 18] = [
     "a crash",
@@ -69,7 +69,7 @@ fn whatever_happens_the_invariants_hold() {
     );
 }
 
-fn situations(state: &State, work: &Work) -> [(&'static str, bool); 12] {
+fn situations(state: &State, work: &Work) -> [(&'static str, bool); 18] {
     let has_passed = work.stage == Stage::Passed;
     let earlier = state
         .truth
@@ -100,6 +100,33 @@ fn situations(state: &State, work: &Work) -> [(&'static str, bool); 12] {
         ),
         ("a whole chain", has_passed && work.name == "production"),
         ("a fork's job", has_passed && is_fork(&work.reference)),
+        (
+            "a skipped deployment",
+            deploys && error.starts_with("skipped"),
+        ),
+        (
+            "a request's skip",
+            work.lane == Lane::Request && error.starts_with("skipped"),
+        ),
+        (
+            "a request's job",
+            has_passed
+                && work.name == "review"
+                && work.lane == Lane::Request
+                && !is_fork(&work.reference),
+        ),
+        (
+            "a scheduled job",
+            has_passed && work.definition.is_scheduled,
+        ),
+        (
+            "an approved deployment",
+            has_passed && deploys && work.definition.is_manual,
+        ),
+        (
+            "a job after a manual one",
+            has_passed && work.name == "notify",
+        ),
         ("a refused secret", error.contains("KEY")),
         (
             "a withdrawn deployment",
@@ -119,6 +146,7 @@ fn planted_bugs_are_found() {
         (Bug::OrdersByName, "smoke:"),
         (Bug::DeploysUnmovedRefs, "unmoved:"),
         (Bug::DeploysInDoubt, "removed:"),
+        (Bug::ComparesWithLastPush, "skip:"),
     ] {
         let verdict = |seed, bug| {
             let mut state = State::new(seed);

@@ -71,6 +71,8 @@ pub(super) struct State {
     pub(super) has_changed: bool,
     /// The tasks that have got as far as asking the forge.
     pub(super) begun: BTreeSet<JobId>,
+    /// The tasks of schedules.
+    pub(super) scheduled: BTreeSet<JobId>,
     pub(super) forge: Forge,
     pub(super) truth: Truth,
     /// The situations that have occurred.
@@ -105,6 +107,7 @@ impl State {
             open: BTreeSet::new(),
             has_changed: false,
             begun: BTreeSet::new(),
+            scheduled: BTreeSet::new(),
             forge: Forge::default(),
             truth: Truth::default(),
             seen: BTreeSet::new(),
@@ -135,6 +138,13 @@ impl State {
             match (&part.change, outcome) {
                 (_, Ok(Effect::Submitted { job, .. })) | (Change::Retry { job, .. }, _) => {
                     self.open.insert(job.clone());
+                    if self
+                        .queue
+                        .job(job)
+                        .is_some_and(|it| it.spec.payload["task"] == "schedule")
+                    {
+                        self.scheduled.insert(job.clone());
+                    }
                 }
                 (
                     Change::Pause { .. }

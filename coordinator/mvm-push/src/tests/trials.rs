@@ -358,7 +358,15 @@ fn a_rerun_of_an_unknown_outcome_advises_a_release() {
     run.pass(TIME_LIMIT_MS / 2);
     let (job, request) = (run.id(commit, "deploy"), RequestId("again".into()));
     run.on_node(0, async move |node| {
-        let answer = crate::rerun(&node, &node.repositories, &job, &request, false).await;
+        let answer = crate::rerun(
+            &node,
+            &node.repositories,
+            &job,
+            &request,
+            false,
+            &super::users::user("a"),
+        )
+        .await;
         assert!(format!("{answer:?}").contains("job release"));
     });
     run.ends_with(&[commit]);

@@ -31,6 +31,7 @@ pub(super) struct Work {
     /// The task of its push.
     pub(super) push: JobId,
     pub(super) reference: String,
+    pub(super) lane: Lane,
     pub(super) commit: Commit,
     pub(super) name: String,
     pub(super) definition: Definition,
@@ -40,6 +41,14 @@ pub(super) struct Work {
     pub(super) is_released: bool,
     /// Whether a user has cancelled it.
     pub(super) is_skipped: bool,
+}
+
+/// The runs of a ref that do not replace each other.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Lane {
+    Push,
+    Request,
+    Schedule,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -5,13 +5,16 @@ use std::{sync::atomic::Ordering, time::Duration};
 use mvm_queue_core::{Change, JobId, JobState, RequestId};
 
 use super::{
-    files::File,
+    files::{File, STARTER},
     forge::{Commit, Move, NONE, Request, event, is_fork, is_tag, revision},
     run::Run,
     state::LEASE_MS,
     truth::{Notice, Stage},
 };
-use crate::{Push, Task, World as _, repository::Forge};
+use crate::{
+    Push, Starter, Task, World as _,
+    repository::{Base, Forge},
+};
 
 impl Run {
     /// Pushes a new commit. It is a force push unless the parent is the ref's head.
@@ -54,11 +57,15 @@ impl Run {
             ..event(reference, after)
         };
         drop(state);
-        self.send(push, Some(index));
+        let base = is_fork(reference).then(|| self.base());
+        self.send(Push { base, ..push }, Some(index));
+        if self.requests.contains(reference) {
+            self.send_request(reference);
+        }
     }
 
     /// Opens a pull request from a branch of the repository.
-    pub(super) fn open_request(&mut self, branch: &str) {
+    pub(super) fn open_request(&mut self, branch: &'static str) {
         let head = self.state.get().forge.head(branch);
         if head != NONE && !is_tag(branch) && !is_fork(branch) {
             self.state.get().see("a pull request");
@@ -69,6 +76,31 @@ impl Run {
                 },
                 None,
             );
+            if branch != "main" {
+                self.requests.insert(branch);
+                self.send_request(branch);
+            }
+        }
+    }
+
+    /// Sends the event for the request's own jobs. It is closed once its branch is gone.
+    fn send_request(&mut self, branch: &str) {
+        let (head, now) = self.state.with(|it| (it.forge.head(branch), it.now));
+        let push = Push {
+            pull_request: Some(2),
+            updated_ms: Some(now),
+            base: Some(self.base()),
+            ..event(branch, head)
+        };
+        self.send(push, None);
+    }
+
+    fn base(&self) -> Base {
+        let head = self.state.get().forge.head("main");
+        let is_named = self.repositories[0].forge != Forge::GitLab && head != NONE;
+        Base {
+            branch: "main".into(),
+            commit: is_named.then(|| revision(head)),
         }
     }
 
@@ -98,9 +130,21 @@ impl Run {
     }
 
     pub(super) fn rerun(&mut self, job: JobId, force: bool) {
+        self.rerun_as(STARTER, job, force);
+    }
+
+    pub(super) fn rerun_as(&mut self, name: &'static str, job: JobId, force: bool) {
         self.on_node(0, async move |node| {
             let request = RequestId(node.new_id().0);
-            let answer = crate::rerun(&node, &node.repositories, &job, &request, force).await;
+            let answer = crate::rerun(
+                &node,
+                &node.repositories,
+                &job,
+                &request,
+                force,
+                &user(name),
+            )
+            .await;
             node.state
                 .get()
                 .log(format_args!("RERUN {job}, force {force}: {answer:?}"));
@@ -113,7 +157,14 @@ impl Run {
                 RequestId(node.new_id().0),
                 Duration::from_millis(LEASE_MS as u64),
             );
-            let answer = crate::retry(&node, &node.repositories, &job, &request).await;
+            let answer = crate::retry(
+                &node,
+                &node.repositories,
+                &job,
+                &request,
+                &user("developer"),
+            )
+            .await;
             node.state
                 .get()
                 .log(format_args!("RETRY {job}: {answer:?}"));
@@ -192,10 +243,18 @@ impl Run {
     }
 }
 
+pub(super) fn user(name: &str) -> Starter {
+    Starter {
+        name: name.into(),
+        is_admin: false,
+    }
+}
+
 fn task_of(push: Push) -> Task {
     if push.tag {
         Task::Tag(push)
-    } else if push.revision == revision(NONE) || (push.pull_request.is_some() && !push.fork) {
+    } else if push.revision == revision(NONE) || (push.pull_request.is_some() && !push.is_request())
+    {
         Task::Reconcile(push)
     } else {
         Task::Dispatch(push)

@@ -25,6 +25,12 @@ pub(crate) fn blocks(page: &'static str, language: &str) -> Vec<&'static str> {
     blocks
 }
 
+/// Returns the blocks of a numbered list, without their indentation.
+pub(crate) fn indented_blocks(page: &'static str, language: &str) -> Vec<String> {
+    let plain = |block: &str| block.replace("\n   ", "\n").trim_start().to_owned();
+    blocks(page, language).into_iter().map(plain).collect()
+}
+
 #[test]
 fn the_excerpts_of_the_tutorial_are_in_the_template() {
     for (language, file) in [("toml", TOPOLOGY), ("python", CLIENT)] {

@@ -23,7 +23,7 @@ impl Gitea {
     pub(crate) fn start(folder: &Path, port: u16) -> Gitea {
         let settings = format!(
             "I_AM_BEING_UNSAFE_RUNNING_AS_ROOT = true\n\
-             [server]\nHTTP_ADDR = 127.0.0.1\nHTTP_PORT = {port}\nROOT_URL = http://127.0.0.1:{port}/\nDISABLE_SSH = true\nOFFLINE_MODE = true\n\
+             [server]\nHTTP_ADDR = 127.0.0.1\nHTTP_PORT = {port}\nROOT_URL = http://127.0.0.1:{port}/\nPUBLIC_URL_DETECTION = auto\nDISABLE_SSH = true\nOFFLINE_MODE = true\n\
              [database]\nDB_TYPE = sqlite3\nSQLITE_TIMEOUT = 60000\n[security]\nINSTALL_LOCK = true\n[webhook]\nALLOWED_HOST_LIST = loopback\n\
              [cron.update_checker]\nENABLED = false\n"
         );
@@ -135,6 +135,17 @@ impl Gitea {
             let status = statuses.iter().find(|it| it["context"] == context)?;
             (status["status"] == state).then(|| status["target_url"].as_str().unwrap().to_owned())
         })
+    }
+
+    pub(crate) fn get(&self, path: &str) -> Value {
+        serde_json::from_str(&succeed(&mut self.curl(path))).unwrap()
+    }
+
+    pub(crate) fn patch(&self, path: &str, body: &Value) {
+        succeed(
+            self.curl(path)
+                .args(["-X", "PATCH", "--json", &body.to_string()]),
+        );
     }
 
     pub(crate) fn post(&self, path: &str, body: &Value) {

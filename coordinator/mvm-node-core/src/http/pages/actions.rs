@@ -49,7 +49,9 @@ pub(super) fn buttons(job: &RawJob, is_of_push: bool) -> Markup {
                     (button("release", "Release"))
                 }
                 (button("cancel", "Cancel"))
-            } @else if job.spec.kind != TASK_KIND {
+            } @else if mvm_push::is_startable(job) {
+                (button("rerun", "Start"))
+            } @else if job.spec.kind != TASK_KIND && Phase::of(job) != Phase::Manual {
                 (button("rerun", "Run again"))
             }
         }
@@ -75,7 +77,13 @@ pub(super) async fn retry<S: Store>(
     viewer: Viewer,
     NamedJob(job): NamedJob,
 ) -> Response {
-    let done = try_again(&app, &RequestId(new_id(&app)), &job).await;
+    let done = try_again(
+        &app,
+        viewer.identity.as_ref(),
+        &RequestId(new_id(&app)),
+        &job,
+    )
+    .await;
     respond(&app, &viewer, &job, done.map(|changed| changed.id)).await
 }
 
@@ -86,7 +94,14 @@ pub(super) async fn rerun<S: Store>(
     RawQuery(query): RawQuery,
 ) -> Response {
     let force = text::parameter(query.as_deref(), "force") == "true";
-    let done = run_again(&app, &RequestId(new_id(&app)), &job, force).await;
+    let done = run_again(
+        &app,
+        viewer.identity.as_ref(),
+        &RequestId(new_id(&app)),
+        &job,
+        force,
+    )
+    .await;
     respond(&app, &viewer, &job, done.map(|changed| changed.id)).await
 }
 

@@ -129,6 +129,9 @@ async fn render<S: Store>(
                 }
                 dl.facts {
                     @if push.is_none() { (origin(&job, &summary)) }
+                    @if push.is_some() {
+                        (fact("Started by", mvm_push::started_by(&(*job).clone().into()).unwrap_or_default()))
+                    }
                     (facts(&job, &summary, &needs, selected))
                 }
             }
@@ -202,6 +205,9 @@ fn failure(job: &RawJob, needs: &[RawJob], attempt: Option<&Attempt>, output: &T
                 a href=(text::job_href(&need.id)) { (Summary::of(need).name) } " did not pass."
             }
         };
+    }
+    if matches!(Phase::of(job), Phase::Manual | Phase::Unchanged) {
+        return html! { p #reason .note { (job.error.as_deref().unwrap_or_default()) } };
     }
     let is_latest = attempt.is_none_or(|attempt| attempt.token == job.token);
     let of_job = job
@@ -301,7 +307,7 @@ fn facts(job: &RawJob, summary: &Summary, needs: &[RawJob], attempt: Option<&Att
             (fact("Duration", duration(attempt)))
             (fact("Worker", &attempt.worker))
         }
-        @if Phase::of(job) != Phase::Error { (fact("Image", &summary.image)) }
+        @if !Phase::of(job).is_placeholder() { (fact("Image", &summary.image)) }
         (fact("Labels", text::words(&job.spec.labels)))
         (fact("Needs", needs))
         (fact("ID", html! { a href={ "/api/v1/jobs/" (job.id) } { code { (job.id) } } }))
@@ -337,8 +343,8 @@ fn attempt_table(attempts: &[Attempt], selected: Option<&Attempt>) -> Markup {
 }
 
 fn definition(job: &RawJob) -> Markup {
-    // A job that was refused has only a placeholder.
-    let command = summary::command(job).filter(|_| Phase::of(job) != Phase::Error);
+    // A job that was refused or skipped, or waits for its start, has only a placeholder.
+    let command = summary::command(job).filter(|_| !Phase::of(job).is_placeholder());
     html! {
         @if let Some(command) = command {
             details #command open[command.lines().count() <= COMMAND_LINES_UNFOLDED] {

@@ -141,8 +141,12 @@ pub(super) fn row(
                     span {
                         a href=[href(Target::PullRequest(number))] { (request) (number) }
                         @if push.fork { " from a fork" }
+                        @if let Some(base) = &push.base {
+                            " into " bdi { (text::cut(&base.branch, NAME_CHARS_SHOWN)) }
+                        }
                     }
                 }
+                @if let Some(line) = &push.schedule { span { "schedule " code { (line) } } }
                 a.commit href=[href(Target::Commit(&push.revision))] { (short) }
                 @if let Some(author) = &push.author {
                     span { "by " bdi { (text::cut(author, NAME_CHARS_SHOWN)) } }

@@ -25,13 +25,18 @@ pub(super) enum Phase {
     Skipped,
     /// Some jobs of a push could not be created, are no longer kept, or failed as a shard before.
     Incomplete,
+    /// It waits for a manual start.
+    Manual,
+    /// None of its paths has changed.
+    Unchanged,
     Passed,
 }
 
 impl Phase {
-    pub(super) const OF_PUSHES: [Self; 7] = [
+    pub(super) const OF_PUSHES: [Self; 8] = [
         Self::Waiting,
         Self::Held,
+        Self::Manual,
         Self::Running,
         Self::Passed,
         Self::Failed,
@@ -41,6 +46,8 @@ impl Phase {
 
     pub(super) fn of<J>(job: &Job<J>) -> Self {
         match (job.state, job.error.as_deref()) {
+            _ if mvm_push::awaits_start(job) => Self::Manual,
+            _ if mvm_push::is_skipped(job) => Self::Unchanged,
             (JobState::Cancelled, Some(error)) if error.starts_with(NOT_STARTED) => Self::Error,
             (JobState::Cancelled, _) if failed_dependency(job).is_some() => Self::Skipped,
             (JobState::Pending, _) if job.paused.is_some() && job.spec.kind != FLOW_KIND => {
@@ -58,7 +65,8 @@ impl Phase {
             Some(Self::Running | Self::Preparing) => Self::Running,
             Some(Self::Waiting) | None => Self::Waiting,
             Some(Self::Cancelled | Self::Skipped) => Self::Cancelled,
-            Some(phase @ (Self::Held | Self::Incomplete | Self::Passed)) => phase,
+            Some(Self::Passed | Self::Unchanged) => Self::Passed,
+            Some(phase @ (Self::Held | Self::Incomplete | Self::Manual)) => phase,
         }
     }
 
@@ -75,8 +83,15 @@ impl Phase {
             Self::Cancelled => "cancelled",
             Self::Skipped => "skipped",
             Self::Incomplete => "incomplete",
+            Self::Manual => "manual",
+            Self::Unchanged => "unchanged",
             Self::Passed => "passed",
         }
+    }
+
+    /// Returns whether a job in it stands for one that did not run.
+    pub(super) const fn is_placeholder(self) -> bool {
+        matches!(self, Self::Error | Self::Manual | Self::Unchanged)
     }
 }
 

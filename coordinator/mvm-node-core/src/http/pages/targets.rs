@@ -66,6 +66,7 @@ fn commit(deployment: &Deployment) -> Markup {
         a.commit href=(text::job_href(&deployment.job)) { (format!("{:.10}", push.revision)) } " "
         bdi.reference { (push.branch) } " "
         bdi { (push.message.as_deref().unwrap_or_default()) } " "
+        @if let Some(user) = &deployment.started_by { small { "started by " bdi { (user) } } " " }
         small { (text::ago(deployment.ended_at_ms)) }
     }
 }

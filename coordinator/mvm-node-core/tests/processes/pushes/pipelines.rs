@@ -4,6 +4,7 @@ mod deployments;
 mod files;
 mod reruns;
 mod tags;
+mod triggers;
 
 use super::*;
 

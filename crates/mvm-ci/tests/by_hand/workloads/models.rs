@@ -44,7 +44,10 @@ fn a_model_finds_a_violation_but_not_in_its_trial() {
     );
     test.expect(&format!("check {run}"), 3, "pass --model FILE.py");
     test.expect(&format!("check {run} --model model.py"), 1, "(model.py:6)");
-    test.write("model.py", &MODEL.replace("return self.value", "return 0"));
+    test.write(
+        "model.py",
+        &MODEL.replace("return self.value", "return [self.value]"),
+    );
     let said = test.expect("test .", 3, "either the model or the system");
     assert!(!said.contains("also, "), "{said}");
     test.expect(

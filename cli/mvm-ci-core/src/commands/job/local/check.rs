@@ -5,7 +5,7 @@ use std::{io, process::ExitCode};
 use mvm_job_core::Machines;
 use mvm_node_core::{
     config::read_file,
-    repository::{Commit, JobsFile, PlannedJob, Policy, Ref},
+    repository::{Commit, JobsFile, PlannedJob, Policy, Ref, Trigger},
 };
 use mvm_text::{counted, listed};
 use serde_json::json;
@@ -41,12 +41,12 @@ pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<Exit
             }
         })
     })?;
-    let commit = Commit::example(project.reference(&arguments.reference));
+    let commit = project.commit(&arguments.reference);
     let plan = file.plan(&commit);
     ignore_broken_pipe(print_notice(&format!(
         "{} is valid; {} gets {}{}",
         project.file.display(),
-        commit.reference,
+        commit,
         counted(plan.len(), "job", "jobs"),
         if policy.is_some() {
             ""
@@ -54,7 +54,17 @@ pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<Exit
             " (--config also checks a node's permissions)"
         },
     )))?;
-    for warning in file.warnings(machines.as_ref()) {
+    let mut warnings = file.warnings(machines.as_ref());
+    if let Some(files) = project.git(&[
+        "ls-files",
+        "-z",
+        "--cached",
+        "--others",
+        "--exclude-standard",
+    ]) {
+        warnings.extend(file.unused_paths(&Vec::from_iter(files.split('\0'))));
+    }
+    for warning in warnings {
         ignore_broken_pipe(print_notice(&format!("warning: {warning}")))?;
     }
     let mut output = io::stdout().lock();
@@ -70,23 +80,18 @@ pub(crate) fn check(arguments: &CheckJobsArgs, json: bool) -> CommandResult<Exit
             if let Some(target) = &job.target {
                 line["target"] = json!(target);
             }
+            if job.manual {
+                line["manual"] = json!(true);
+            }
             json_line(&mut output, &line)
         })
     } else {
-        let reason = match commit.reference {
-            Ref::Branch(_) => "not in its `branches`",
-            Ref::Tag(_) => "not in its `tags`",
-            Ref::Fork(_) => "without `forks = true`",
-        };
         let skipped = file
             .names()
             .filter(|name| plan.iter().all(|job| job.base_name() != *name));
         let skipped = skipped.map(|name| {
-            vec![
-                Cell::plain(name),
-                Cell::plain("skipped"),
-                Cell::plain(reason),
-            ]
+            let (state, reason) = absence(&file, name, &commit);
+            vec![Cell::plain(name), Cell::plain(state), Cell::plain(reason)]
         });
         table(
             &mut output,
@@ -117,6 +122,29 @@ fn node(arguments: &CheckJobsArgs) -> CommandResult<Node> {
     })
 }
 
+/// Returns the state of a job that the commit does not get, and the reason.
+fn absence(file: &JobsFile<'_>, name: &str, commit: &Commit) -> (&'static str, String) {
+    let own_plan = file.plan_with(name, commit);
+    if let Some(line) = file.schedule(name)
+        && own_plan.iter().any(|job| job.base_name() == name)
+    {
+        return ("scheduled", format!("at `{line}` in UTC"));
+    }
+    let reason = match (
+        &commit.reference,
+        &commit.trigger,
+        file.is_for_requests(name),
+    ) {
+        (Ref::Branch(_), Trigger::Request(..), _) => "not in its `pull_requests`",
+        (Ref::Fork(_), Trigger::Request(..), true) => "not in its `pull_requests`, or no `forks`",
+        (Ref::Branch(_), _, true) => "not in its `branches`; --base shows a pull request",
+        (Ref::Branch(_), _, false) => "not in its `branches`",
+        (Ref::Tag(_), ..) => "not in its `tags`",
+        (Ref::Fork(_), ..) => "without `forks = true`",
+    };
+    ("skipped", reason.into())
+}
+
 fn row(job: &PlannedJob) -> Vec<Cell> {
     let verb = match &job.target {
         Some(target) => &format!("deploys to {target}"),
@@ -130,5 +158,11 @@ fn row(job: &PlannedJob) -> Vec<Cell> {
         None if job.always => (runs, format!("after any result of {needs}")),
         None => (runs, format!("after the success of {needs}")),
     };
+    let conditions = [
+        (job.manual, "on a manual start"),
+        (job.has_paths(), "if its paths changed"),
+        (!detail.is_empty(), &*detail),
+    ];
+    let detail = Vec::from_iter(conditions.iter().filter(|it| it.0).map(|it| it.1)).join(", ");
     vec![Cell::plain(&job.name), state, Cell::plain(detail)]
 }

@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mvm_node_core::repository::{JOBS_FILE_BYTES_MAX, Ref};
+use mvm_node_core::repository::{Base, Commit, JOBS_FILE_BYTES_MAX, Ref, Trigger};
 
 use self::git::Git;
 pub(super) use self::{check::check, run::run};
@@ -60,11 +60,26 @@ impl Project {
         parse(&self.file.to_string_lossy(), &bytes).map_err(usage)
     }
 
-    fn reference(&self, flags: &RefArgs) -> Ref {
-        let current = || {
-            let name = Git::new(self.root.as_ref().ok()?).text(&["branch", "--show-current"]);
-            name.ok().filter(|name| !name.is_empty())
+    fn commit(&self, flags: &RefArgs) -> Commit {
+        let request = |branch: String| {
+            let name = format!("refs/heads/{branch}");
+            let commit = self.git(&["rev-parse", "--verify", "--quiet", &name]);
+            Trigger::Request(1, Base { branch, commit })
         };
+        Commit {
+            trigger: flags.base.clone().map_or(Trigger::Push, request),
+            ..Commit::example(self.reference(flags))
+        }
+    }
+
+    /// Returns the output of a Git command, if there is a working tree and an output.
+    fn git(&self, words: &[&str]) -> Option<String> {
+        let text = Git::new(self.root.as_ref().ok()?).text(words);
+        text.ok().filter(|it| !it.is_empty())
+    }
+
+    fn reference(&self, flags: &RefArgs) -> Ref {
+        let current = || self.git(&["branch", "--show-current"]);
         match (&flags.branch, &flags.tag) {
             _ if flags.fork => Ref::Fork("pull/1".into()),
             (Some(branch), _) => Ref::Branch(branch.clone()),

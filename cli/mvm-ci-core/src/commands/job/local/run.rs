@@ -30,6 +30,7 @@ use tokio::{
 use super::{
     Project,
     directory::{DataDirectory, merge},
+    git::Git,
     shortened,
     snapshot::snapshot,
     usage,
@@ -65,9 +66,9 @@ pub(crate) async fn run(arguments: &RunJobArgs, json: bool) -> CommandResult<Exi
             listed(file.names().map(quoted))
         )));
     }
-    let reference = project.reference(&arguments.reference);
-    let plan = file.plan(&Commit::example(reference.clone()));
-    let job = select(&plan, arguments, &reference)?;
+    let commit = project.commit(&arguments.reference);
+    let plan = file.plan_with(&arguments.name, &commit);
+    let job = select(&plan, arguments, &commit)?;
     let id = JobId(ID.into());
     let mut spec = job
         .spec_with(&id, Vec::new(), secrets(job, arguments)?)
@@ -77,7 +78,7 @@ pub(crate) async fn run(arguments: &RunJobArgs, json: bool) -> CommandResult<Exi
     let inputs = gather_inputs(&directory, &plan, job, &arguments.input)?;
 
     let mut payload = MachineJob::parse(&spec.payload).map_err(usage)?;
-    use_working_tree(&mut payload, &root, &directory, &reference)?;
+    use_working_tree(&mut payload, &root, &directory, &commit.reference)?;
     spec.payload = json!(payload);
     let machines = machines(arguments.config.as_deref(), &payload, &mut spec)?;
     let attempt = Attempt::new(&machines, &id, TOKEN, &spec).map_err(usage)?;
@@ -116,13 +117,15 @@ pub(crate) async fn run(arguments: &RunJobArgs, json: bool) -> CommandResult<Exi
 fn select<'a>(
     plan: &'a [PlannedJob],
     arguments: &RunJobArgs,
-    reference: &Ref,
+    commit: &Commit,
 ) -> CommandResult<&'a PlannedJob> {
     let shards = Vec::from_iter(plan.iter().filter(|job| job.base_name() == arguments.name));
     let problem = match (shards.len(), arguments.shard.map(|index| index as usize)) {
         (1, None) => return Ok(shards[0]),
         (count, Some(index @ 1..)) if index <= count => return Ok(shards[index - 1]),
-        (0, _) => format!("does not run for {reference}; name another ref with --branch or --tag"),
+        (0, _) => {
+            format!("does not run for {commit}; name another ref with --branch, --tag or --base")
+        }
         (1, _) => "is a single job; remove --shard".into(),
         (count, _) => format!("has {count} shards; choose one with --shard 1 to {count}"),
     };
@@ -213,6 +216,20 @@ fn use_working_tree(
     let with_submodules = std::mem::take(&mut job.checkout.submodules);
     let snapshot = snapshot(root, &source, reference, with_submodules)
         .context("could not read the working tree")?;
+    if let Some(base) = &job.base {
+        let (root, refspec) = (
+            root.to_string_lossy(),
+            format!("refs/heads/{base}:refs/heads/{base}"),
+        );
+        let copy = Git::new(&source).with("GIT_DIR", &source);
+        if copy
+            .text(&["rev-parse", "--verify", &format!("refs/heads/{base}")])
+            .is_err()
+        {
+            copy.run(&["fetch", "--no-auto-gc", &root, &refspec])
+                .context("could not read the base branch")?;
+        }
+    }
     let content = match snapshot.has_changes {
         true => "the working tree, including uncommitted changes and new files",
         false => "HEAD, since nothing is uncommitted",

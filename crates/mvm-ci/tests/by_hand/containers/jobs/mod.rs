@@ -1,5 +1,6 @@
 //! Jobs in machines, on a real node.
 
+mod buildah;
 mod cancel;
 mod checkout;
 mod files;
@@ -12,6 +13,7 @@ mod pushes;
 mod results;
 mod services;
 mod statuses;
+mod triggers;
 mod tutorial;
 
 use std::{

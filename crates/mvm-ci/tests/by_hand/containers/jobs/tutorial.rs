@@ -8,9 +8,13 @@ use std::{
 };
 
 use super::*;
-use crate::{gitea, tutorial::blocks};
+use crate::{
+    gitea,
+    tutorial::{blocks, indented_blocks},
+};
 
 const PAGE: &str = include_str!("../../../../../../docs/tutorial-coordinator.md");
+const NIGHTLY: &str = include_str!("../../../../../../docs/guides/hunt-every-night.md");
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mvm-ci");
 /// Longer than the time limit of a job.
 const PUSH_ALLOWED: Duration = Duration::from_secs(70 * 60);
@@ -29,12 +33,7 @@ fn a_push_runs_shards_and_its_status_links_to_the_merged_report() {
     let [servers @ .., good_push, bad_push] = &blocks[..] else {
         panic!("the page must end with two pushes");
     };
-    let mut terminal = Terminal::open();
-    for block in servers {
-        terminal.run(block);
-    }
-    terminal.run("until [ $(mvm-ci cluster status | grep -c '^worker') = 2 ]; do sleep 1; done");
-
+    let mut terminal = Terminal::open(servers, "");
     terminal.run(good_push);
     let [first, second, merge] = terminal.wait_for_statuses("success");
     let mut jobs = String::new();
@@ -53,6 +52,45 @@ fn a_push_runs_shards_and_its_status_links_to_the_merged_report() {
     assert_has(&terminal.read_report(&merge), &["is not linearizable"]);
 }
 
+#[test]
+#[ignore = "builds the container image, installs Gitea, and runs machines inside machines"]
+fn a_nightly_hunt_offers_the_pack_of_its_failure() {
+    let tutorial = blocks(PAGE, "sh");
+    let [servers @ .., good_push, bad_push] = &tutorial[..] else {
+        panic!("the page must end with two pushes");
+    };
+    let [grant, jobs] = &indented_blocks(NIGHTLY, "toml")[..] else {
+        panic!("the page must have a grant and jobs");
+    };
+    let mut terminal = Terminal::open(servers, grant);
+    // The tutorial's test and flags, with its bug.
+    let flags = "register --cold --faults stop --time 10s --for 5s";
+    let image = terminal.directory.join("mvm-ci.tar");
+    let jobs = (jobs.replace("tests/cluster --for 30m", flags))
+        .replace("/var/lib/mvm-ci-images/mvm-ci.tar", image.to_str().unwrap())
+        .replace("0 2 * * *", "* * * * *")
+        .replace(
+            "shards = 4",
+            "shards = 2\nenvironment.MVM_CI_KVM_PROBE_TIMEOUT = '5m'",
+        );
+    fs::write(terminal.directory.join("nightly.toml"), jobs).unwrap();
+    let plant = bad_push.lines().next().unwrap();
+    let check = "mvm-ci job check";
+    let edit = format!("{plant}\ncp nightly.toml app/.mvm-ci.toml\n{check}");
+    terminal.run(&good_push.replace(check, &edit));
+
+    let [shard, _, merge] = terminal.wait_for_statuses("failure");
+    assert_has(&terminal.read_report(&merge), &["is not linearizable"]);
+    assert_has(
+        &terminal.run(&format!("curl -fsS {shard}")),
+        &["shard-1.mvmpack"],
+    );
+    let id = shard.rsplit('/').next().unwrap();
+    let commands = blocks(NIGHTLY, "sh")[0].trim().replace("ID", id);
+    let said = terminal.run(&format!("{commands} || test $? = 1"));
+    assert_has(&said, &["the failure recurred"]);
+}
+
 /// The reader's bash. Its directory stays until the next run, for the logs.
 struct Terminal {
     bash: Child,
@@ -62,7 +100,8 @@ struct Terminal {
 }
 
 impl Terminal {
-    fn open() -> Terminal {
+    /// Starts the servers. The node gets a further `grant`.
+    fn open(servers: &[&str], grant: &str) -> Terminal {
         let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("coordinator-tutorial");
         let _ = fs::remove_dir_all(&directory);
         fs::create_dir(&directory).unwrap();
@@ -96,6 +135,12 @@ impl Terminal {
             ports,
         };
         terminal.run("trap 'kill $(jobs -p); wait' EXIT");
+        let table = "[[repository.allow]]";
+        for block in servers {
+            terminal.run(&block.replace(table, &format!("{grant}{table}")));
+        }
+        terminal
+            .run("until [ $(mvm-ci cluster status | grep -c '^worker') = 2 ]; do sleep 1; done");
         terminal
     }
 
