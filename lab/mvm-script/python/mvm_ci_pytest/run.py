@@ -99,7 +99,9 @@ class Run:
         marker = item.get_closest_marker("mvm")
         if marker is not None and (marker.kwargs or not marker.args):
             raise SetupError('the marker takes a path and flags, as in mvm("cluster.toml", "--variant=tls")')
-        path, *flags = marker.args if marker is not None else ["."]
+        arguments = marker.args if marker is not None else ()
+        has_path = arguments and not str(arguments[0]).startswith("-")
+        path, *flags = arguments if has_path else (".", *arguments)
         name = re.sub(r"[^\w-]+", "_", item.name, flags=re.ASCII)[:NAME_LENGTH_MAX].strip("_")
         # Fixtures may have changed the working directory.
         directory = item.config.invocation_params.dir

@@ -30,7 +30,7 @@ def break_service(mvm: Lab):
     retry(lambda _: mvm.one.get_unit_info("fragile")["ActiveState"] != "active")
 
 
-@pytest.mark.mvm(".", "--variant=strict")
+@pytest.mark.mvm("--variant=strict")
 def test_failed_by_the_run_alone(mvm: Lab):
     break_service(mvm)
 
