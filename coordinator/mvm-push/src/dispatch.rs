@@ -75,7 +75,8 @@ pub(crate) async fn dispatch(
     let is_known = push.is_request() || is_head(&push.revision) || head_has_jobs;
     let is_replaced = |commit: &str| !is_head(commit) && (is_known || history.has_left(commit));
 
-    let is_current = push.revision != NO_COMMIT && !is_replaced(&push.revision);
+    let is_current =
+        push.revision != NO_COMMIT && !is_replaced(&push.revision) && !history.is_retargeted(push);
     // The branch has moved on, but no later push has jobs yet. So its deployments are in order.
     let is_next = !is_known
         && head.is_some()

@@ -77,11 +77,17 @@ impl History {
     /// Returns the latest commit of a pull request. A forge may update the request's ref only after
     /// the webhook, so it is not asked.
     pub(crate) fn head_of_pull_request(&self) -> Option<&str> {
-        let latest = self
-            .0
-            .iter()
-            .max_by_key(|push| (push.updated_ms, !self.has_left(&push.revision)));
-        latest.map(|push| &*push.revision)
+        self.latest().map(|push| &*push.revision)
+    }
+
+    /// Returns whether an event of a pull request names a base branch that it no longer has.
+    pub(crate) fn is_retargeted(&self, event: &Push) -> bool {
+        let latest = self.latest().and_then(|it| it.base.as_ref());
+        (latest.zip(event.base.as_ref())).is_some_and(|(now, then)| now.branch != then.branch)
+    }
+
+    fn latest(&self) -> Option<&Push> {
+        (self.0.iter()).max_by_key(|push| (push.updated_ms, !self.has_left(&push.revision)))
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) async fn shown(
         is_shared || place(&it.push) == place(&own.push)
     });
     checks.insert(own.job.clone(), own.clone());
-    let (mut decided, mut ranked) = (BTreeSet::new(), Vec::new());
+    let (mut seen, mut decided, mut ranked) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     while let Some((id, check)) = checks.pop_last() {
         let Some(job) = world.get(&id).await? else {
             continue;
@@ -71,6 +71,10 @@ pub(crate) async fn shown(
         let is_result = weight != Weight::Withdrawn;
         // A failure stands until the run that replaces it has a result.
         if weight != Weight::Failed && world.replacement(&check.push, &id).await?.is_some() {
+            continue;
+        }
+        // A later run shows that the skip no longer holds, as after a change of a request's base.
+        if !seen.insert(ref_key(&check.push)) && weight == Weight::Unchanged {
             continue;
         }
         if !is_result || decided.insert(ref_key(&check.push)) {

@@ -90,6 +90,7 @@ pub(crate) async fn submit_push(
     }
     if let Some(path) = &repository.jobs_file
         && plan.has_file
+        && !push.is_beside_branch()
         && !plan.jobs.is_empty()
         && plan.job(path).is_none()
         && has_file_error(world, push, path).await?
@@ -177,7 +178,7 @@ impl Submitter<'_> {
         Some(manual::reason(Some(needs.find_map(manual::awaited_name)?)))
     }
 
-    /// Returns the user who starts a manual job now.
+    /// Returns the user who starts a job now, if that needs a permission.
     pub(crate) fn starter(&self, job: &PlannedJob) -> Option<&str> {
         let (name, user) = self.started?;
         (name == job.base_name()).then_some(user)

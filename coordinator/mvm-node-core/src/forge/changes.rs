@@ -1,7 +1,7 @@
 //! Reads the paths that differ between two commits. Each forge cuts long lists in its own way, and
-//! a list that may be cut is an error.
+//! a list that may be cut is an error. So is a changed submodule, whose files no forge lists.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -18,6 +18,9 @@ use crate::{
 
 /// GitHub lists no more, and does not say that it has left some out.
 const GITHUB_FILES_MAX: usize = 300;
+/// Each takes two requests.
+const GITEA_DIRECTORIES_MAX: usize = 100;
+const SUBMODULE_MODE: &str = "160000";
 
 /// Returns at least the paths that `head` has changed since its merge base with `base`.
 pub(super) async fn paths<S: Store>(
@@ -26,55 +29,136 @@ pub(super) async fn paths<S: Store>(
     base: &str,
     head: &str,
 ) -> Result<Vec<String>, RequestError> {
-    let route = match repository.forge {
-        Forge::GitHub => format!("compare/{base}...{head}?per_page=1"),
-        Forge::Gitea => format!("compare/{base}...{head}?verification=false"),
-        Forge::GitLab => format!("repository/compare?from={base}&to={head}"),
+    let get = |route: String| async move {
+        let url = format!("{}/{route}", repository.project_url());
+        let mut response =
+            http::send(jobs, repository, Traffic::Read, |client| client.get(url)).await?;
+        let body = http::read_until(&mut response, |it| it.len() >= COMPARISON_BYTES_MAX).await?;
+        Ok(serde_json::from_slice(&body).unwrap_or_default())
     };
-    let url = format!("{}/{route}", repository.project_url());
-    let mut response =
-        http::send(jobs, repository, Traffic::Read, |client| client.get(url)).await?;
-    let body = http::read_until(&mut response, |it| it.len() >= COMPARISON_BYTES_MAX).await?;
-    let answer = serde_json::from_slice(&body).unwrap_or_default();
-    interpret(repository.forge, &answer, head)
-        .ok_or_else(|| RequestError::Failed("the forge's list of changes may be incomplete".into()))
+    let paths = read(repository.forge, base, head, get).await?;
+    Ok(Vec::from_iter(paths.ok_or_else(incomplete)?))
 }
 
-fn interpret(forge: Forge, answer: &Value, head: &str) -> Option<Vec<String>> {
-    let (files, [new, old]) = match forge {
+fn incomplete() -> RequestError {
+    RequestError::Failed("the forge's list of changes may be incomplete".into())
+}
+
+async fn read<F: Future<Output = Result<Value, RequestError>>>(
+    forge: Forge,
+    base: &str,
+    head: &str,
+    get: impl Fn(String) -> F,
+) -> Result<Option<BTreeSet<String>>, RequestError> {
+    Ok(match forge {
         Forge::GitHub => {
+            let answer = get(format!("compare/{base}...{head}?per_page=1")).await?;
             let files = answer["files"].as_array();
-            let files = files.filter(|it| it.len() < GITHUB_FILES_MAX)?;
-            (Vec::from_iter(files), ["filename", "previous_filename"])
+            let files = files.filter(|it| it.len() < GITHUB_FILES_MAX);
+            files.and_then(|it| names(it, "filename", "previous_filename"))
         }
         Forge::GitLab => {
+            let answer = get(format!("repository/compare?from={base}&to={head}")).await?;
             let files = answer["diffs"].as_array();
-            let files = files.filter(|_| answer["compare_timeout"] == false)?;
-            (Vec::from_iter(files), ["new_path", "old_path"])
+            let files = files.filter(|_| answer["compare_timeout"] == false);
+            files.and_then(|it| names(it, "new_path", "old_path"))
         }
-        Forge::Gitea => (files_of_commits(answer, head)?, ["filename", ""]),
-    };
-    let mut paths = BTreeSet::new();
-    for file in files {
-        paths.insert(file[new].as_str()?);
-        paths.extend(file[old].as_str());
-    }
-    Some(paths.into_iter().map(String::from).collect())
+        // Its lists of files omit changes of type, and those that a merge has undone.
+        Forge::Gitea => {
+            let route = format!("compare/{base}...{head}?verification=false&files=false");
+            match starts(&get(route).await?, base, head) {
+                Some(starts) => compare_trees(starts, head, get).await?,
+                None => None,
+            }
+        }
+    })
 }
 
-/// Gitea lists the changes of each commit against its first parent. So a merge of an unlisted
-/// commit may have undone changes that are in no list.
-fn files_of_commits<'a>(answer: &'a Value, head: &str) -> Option<Vec<&'a Value>> {
-    let commits = answer["commits"].as_array()?;
-    let listed = BTreeSet::from_iter(commits.iter().filter_map(|it| it["sha"].as_str()));
-    let mut files = Vec::new();
-    for commit in commits {
-        for merged in commit["parents"].as_array()?.get(1..)? {
-            listed.get(merged["sha"].as_str()?)?;
+fn names(files: &[Value], new: &str, old: &str) -> Option<BTreeSet<String>> {
+    let mut paths = BTreeSet::new();
+    for file in files {
+        let patch = file["patch"].as_str().unwrap_or_default();
+        if patch.contains("Subproject commit ")
+            || ["a_mode", "b_mode"]
+                .iter()
+                .any(|it| file[it] == SUBMODULE_MODE)
+        {
+            return None;
         }
-        files.extend(commit["files"].as_array()?);
+        paths.insert(file[new].as_str()?.to_owned());
+        paths.extend(file[old].as_str().map(String::from));
     }
-    (listed.contains(head) && answer["total_commits"] == listed.len()).then_some(files)
+    Some(paths)
+}
+
+/// Returns commits among which the merge base is: the parents that a comparison does not list.
+fn starts(comparison: &Value, base: &str, head: &str) -> Option<Vec<String>> {
+    let commits = comparison["commits"].as_array()?;
+    let listed = BTreeSet::from_iter(commits.iter().filter_map(|it| it["sha"].as_str()));
+    let mut starts = BTreeSet::new();
+    for commit in commits {
+        for parent in commit["parents"].as_array()? {
+            starts.extend(Some(parent["sha"].as_str()?).filter(|it| !listed.contains(it)));
+        }
+    }
+    if starts.contains(base) {
+        starts = [base].into();
+    }
+    (listed.contains(head) && comparison["total_commits"] == listed.len() && !starts.is_empty())
+        .then(|| starts.into_iter().map(String::from).collect())
+}
+
+/// Returns the files in which `head` differs from one of the commits.
+async fn compare_trees<F: Future<Output = Result<Value, RequestError>>>(
+    commits: Vec<String>,
+    head: &str,
+    get: impl Fn(String) -> F,
+) -> Result<Option<BTreeSet<String>>, RequestError> {
+    let roots = |commit| (String::new(), [Some(commit), Some(head.to_owned())]);
+    let (mut open, mut paths) = (
+        Vec::from_iter(commits.into_iter().map(roots)),
+        BTreeSet::new(),
+    );
+    for _ in 0..=GITEA_DIRECTORIES_MAX {
+        let Some((directory, trees)) = open.pop() else {
+            return Ok(Some(paths));
+        };
+        let mut sides = [BTreeSet::new(), BTreeSet::new()];
+        for (side, tree) in sides.iter_mut().zip(trees) {
+            if let Some(tree) = tree {
+                *side = entries(&get(format!("git/trees/{tree}")).await?).ok_or_else(incomplete)?;
+            }
+        }
+        let mut below = BTreeMap::<_, [Option<String>; 2]>::new();
+        for side in [0, 1] {
+            for [name, kind, _, id] in sides[side].difference(&sides[1 - side]) {
+                let path = format!("{directory}{name}");
+                match kind.as_str() {
+                    "tree" => below.entry(path + "/").or_default()[side] = Some(id.clone()),
+                    "blob" => drop(paths.insert(path)),
+                    _ => return Ok(None),
+                }
+            }
+        }
+        open.extend(below);
+    }
+    Ok(None)
+}
+
+fn entries(tree: &Value) -> Option<BTreeSet<[String; 4]>> {
+    let all = tree["tree"]
+        .as_array()
+        .filter(|_| tree["truncated"] == false)?;
+    let entry = |it: &Value| {
+        let field = |name: &str| it[name].as_str().map(String::from);
+        Some([
+            field("path")?,
+            field("type")?,
+            field("mode")?,
+            field("sha")?,
+        ])
+    };
+    all.iter().map(entry).collect()
 }
 
 #[cfg(test)]
@@ -83,43 +167,62 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_a_list_that_is_certainly_whole_counts() {
+    /// A name's capital letter stands for a directory, and `m` for a submodule.
+    fn tree(id: &str) -> Value {
+        let entries = match id {
+            "base" => "a1 b1 D1 m1",
+            "older" => "a1 b0 D1 m1",
+            "head" => "a1 b1 D2 m1",
+            "bumped" => "a1 b1 D1 m2",
+            "D1" => "x1 y1",
+            "D2" => "x2 y1 E1",
+            _ => "z1",
+        };
+        let entry = |sha: &str| {
+            let kind = match &sha[..1] {
+                "m" => "commit",
+                "D" | "E" => "tree",
+                _ => "blob",
+            };
+            json!({"path": sha[..1], "type": kind, "mode": "", "sha": sha})
+        };
+        json!({"tree": Vec::from_iter(entries.split(' ').map(entry)), "truncated": id == "cut"})
+    }
+
+    #[tokio::test]
+    async fn only_a_list_that_is_certainly_whole_counts() {
         let renamed = json!({"filename": "b", "previous_filename": "a"});
-        let moved = json!([{"new_path": "b", "old_path": "a"}]);
-        let commit = |sha: &str, parents: &[&str], file: &str| {
+        let bumped = json!({"filename": "m", "patch": "-Subproject commit 1"});
+        let gitlab = |mode: &str, is_late: bool| {
+            let moved = json!({"new_path": "b", "old_path": "a", "b_mode": mode});
+            json!({"diffs": [moved], "compare_timeout": is_late})
+        };
+        let gitea = |parents: &[&str], total: u32| {
             let parents = Vec::from_iter(parents.iter().map(|it| json!({"sha": it})));
-            json!({"sha": sha, "parents": parents, "files": [{"filename": file}]})
+            json!({"commits": [{"sha": "head", "parents": parents}], "total_commits": total})
         };
-        let gitea = |merged: &str, total: u32| {
-            let commits = [commit("h", &["0", merged], "b"), commit("1", &["0"], "a")];
-            json!({"commits": commits, "total_commits": total})
-        };
-        for (forge, answer, is_whole) in [
-            (Forge::GitHub, json!({"files": [renamed]}), true),
-            (Forge::GitHub, json!({"files": vec![renamed; 300]}), false),
-            (Forge::GitHub, Value::Null, false),
-            (
-                Forge::GitLab,
-                json!({"diffs": moved, "compare_timeout": false}),
-                true,
-            ),
-            (
-                Forge::GitLab,
-                json!({"diffs": moved, "compare_timeout": true}),
-                false,
-            ),
-            (Forge::Gitea, gitea("1", 2), true),
-            (Forge::Gitea, gitea("1", 3), false),
-            (Forge::Gitea, gitea("elsewhere", 2), false),
-            (
-                Forge::Gitea,
-                json!({"commits": [], "total_commits": 0}),
-                false,
-            ),
+        for (forge, answer, expected) in [
+            (Forge::GitHub, json!({"files": [renamed]}), "a b"),
+            (Forge::GitHub, json!({"files": vec![renamed; 300]}), "?"),
+            (Forge::GitHub, json!({"files": [bumped]}), "?"),
+            (Forge::GitHub, Value::Null, "?"),
+            (Forge::GitLab, gitlab("100644", false), "a b"),
+            (Forge::GitLab, gitlab("100644", true), "?"),
+            (Forge::GitLab, gitlab(SUBMODULE_MODE, false), "?"),
+            (Forge::Gitea, gitea(&["older", "base"], 1), "D/E/z D/x"),
+            (Forge::Gitea, gitea(&["older"], 1), "D/E/z D/x b"),
+            (Forge::Gitea, gitea(&["base"], 2), "?"),
+            (Forge::Gitea, gitea(&["bumped"], 1), "?"),
+            (Forge::Gitea, gitea(&["cut"], 1), "?"),
+            (Forge::Gitea, gitea(&[], 1), "?"),
         ] {
-            let expected = is_whole.then(|| vec!["a".to_owned(), "b".to_owned()]);
-            assert_eq!(interpret(forge, &answer, "h"), expected, "{answer}");
+            let get = |route: String| {
+                let id = route.strip_prefix("git/trees/");
+                std::future::ready(Ok(id.map_or_else(|| answer.clone(), tree)))
+            };
+            let paths = read(forge, "base", "head", get).await.ok().flatten();
+            let paths = paths.map_or("?".into(), |it| Vec::from_iter(it).join(" "));
+            assert_eq!(paths, expected, "{answer}");
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::repository::{NO_COMMIT, Repository};
 
 const JOBS: &str = r#"job = [
     { name = "test", image = "a", command = "true", secrets.KEY = FILE },
+    { name = "review", image = "a", command = "true", branches = [], pull_requests = ["develop"] },
     { name = "deploy", image = "a", command = ["true"], branches = ["main", "pull/*"], tags = ["v*"] },
 ]"#;
 
@@ -374,6 +375,11 @@ fn gitea_has_its_own_events_for_deletions_and_agit() {
     let request = json!({ "head": head, "base": { "repo": { "id": 1 } } });
     let event = json!({ "action": "opened", "number": 7, "pull_request": request });
     assert!(send("pull_request", event).unwrap().0.tasks[0].push().fork);
+    let mut closed = json!({ "action": "closed", "number": 7, "pull_request": request });
+    closed["pull_request"]["head"]["label"] = "topic".into();
+    closed["pull_request"]["base"]["ref"] = "develop".into();
+    let tasks = send("pull_request", closed).unwrap().0.tasks;
+    assert_eq!(tasks[0].push().branch, "topic");
 }
 
 #[test]

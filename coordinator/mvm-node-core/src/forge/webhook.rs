@@ -180,7 +180,12 @@ fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Vec<Task>,
         "closed" => NO_COMMIT.into(),
         _ => return Err(NO_NEW_COMMIT),
     };
-    let branch = request["head"]["ref"].as_str();
+    let mut branch = request["head"]["ref"].as_str();
+    // Once Gitea has deleted the branch, only the label names it.
+    if revision == NO_COMMIT && branch.is_some_and(|name| name.starts_with("refs/pull/")) {
+        let label = request["head"]["label"].as_str();
+        branch = label.filter(|it| !it.is_empty()).or(branch);
+    }
     // An AGit request has no branch. Any reader can make one, so it is trusted like a fork.
     let is_agit = branch.is_some_and(|name| name.starts_with("refs/pull/"));
     let is_own = is_same(

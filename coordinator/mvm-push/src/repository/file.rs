@@ -21,6 +21,19 @@ use crate::suggestion::nearest;
 /// The size limit of a job file.
 pub const JOBS_FILE_BYTES_MAX: usize = 64 << 10;
 
+/// Keys of other CI systems, each with ours.
+const FOREIGN_KEYS: [(&str, &str); 9] = [
+    ("env", "environment"),
+    ("variables", "environment"),
+    ("script", "command"),
+    ("run", "command"),
+    ("cron", "schedule"),
+    ("changes", "paths"),
+    ("paths-ignore", "paths"),
+    ("workflow_dispatch", "manual"),
+    ("healthcheck", "health"),
+];
+
 /// The jobs that mvm-ci runs for the pushes of this repository.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -257,16 +270,20 @@ fn explained(message: &str) -> String {
         .trim()
         .replace('\n', ", ")
         .replace(char::is_control, " ");
-    let message =
-        message
-            .replacen(" field `", " key `", 1)
-            .replacen("unknown variant", "unknown value", 1);
+    let message = message
+        .replacen(" field `", " key `", 1)
+        .replacen("unknown variant", "unknown value", 1)
+        .replace("expected a sequence", "expected a list, such as [\"a\"]");
     if message.starts_with("unknown ")
         && let Some((problem, known)) = message.rsplit_once(", expected ")
         && let Some(word) = problem.split('`').nth(1)
-        && let Some(meant) = nearest(word, &Vec::from_iter(known.split('`').skip(1).step_by(2)))
     {
-        return format!("{problem}; did you mean `{meant}`?");
+        let known = Vec::from_iter(known.split('`').skip(1).step_by(2));
+        let mut foreign = FOREIGN_KEYS.iter().filter(|it| known.contains(&it.1));
+        let translated = foreign.find(|it| it.0 == word).map(|it| it.1);
+        if let Some(meant) = translated.or_else(|| nearest(word, &known)) {
+            return format!("{problem}; did you mean `{meant}`?");
+        }
     }
     message
 }

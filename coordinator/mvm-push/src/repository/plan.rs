@@ -94,6 +94,17 @@ pub(super) fn complete(mut planned: Vec<PlannedJob>) -> Vec<PlannedJob> {
         .iter()
         .filter(|it| it.selection == Selection::Always);
     let needs = BTreeSet::from_iter(selected.flat_map(|it| it.all_needs(&planned)));
+    for index in 0..planned.len() {
+        let (job, needs) = (&planned[index], planned[index].all_needs(&planned));
+        let deployment = (planned.iter()).find(|it| it.deployment && needs.contains(&it.name));
+        if let Some(need) = deployment.filter(|_| job.selection == Selection::IfRefused) {
+            let reason = format!(
+                "it needs {}, and a schedule runs no deployment",
+                quoted(&need.name)
+            );
+            planned[index] = PlannedJob::refused(&job.name, &job.commit, &reason);
+        }
+    }
     planned.retain(|job| match job.selection {
         Selection::Always => true,
         Selection::IfNeeded => needs.contains(&job.name),

@@ -10,7 +10,7 @@ use super::job::{Command, Secrets};
 
 /// A container in a VM of its own, which the job reaches by the service's name.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table with an `image`")]
 #[schemars(rename = "Service")]
 pub(super) struct ServiceSettings {
     /// A container image.
@@ -23,7 +23,7 @@ pub(super) struct ServiceSettings {
     /// Its own secrets, in the form of the job's.
     pub(super) secrets: Option<Secrets>,
     /// A script or a program that succeeds once it serves. By default the image's health check.
-    health: Option<Command>,
+    pub(super) health: Option<Command>,
     /// Its part of the size's memory. By default 512.
     memory_mib: Option<u32>,
     /// Its part of the size's disk. By default 1024.

@@ -107,6 +107,20 @@ fn refs_select_jobs_alike_in_both_places() {
 }
 
 #[test]
+fn a_push_shows_that_a_scheduled_job_cannot_need_a_deployment() {
+    let jobs = [
+        job("deploy", "deployment = true"),
+        job("wait", "needs = ['deploy']"),
+        job(
+            "smoke",
+            "needs = ['wait']\nbranches = ['main']\nschedule = '0 2 * * *'",
+        ),
+    ];
+    let plan = Node::new(&jobs.concat()).unwrap().plan("branch main", None);
+    assert!(plan[2].refusal.as_ref().unwrap().contains("no deployment"));
+}
+
+#[test]
 fn jobs_follow_all_shards_of_their_needs() {
     let file = [
         job(
@@ -409,7 +423,7 @@ fn mistakes_in_a_file_have_their_line() {
         f:5: unknown key `need`; did you mean `needs`?
         f:5: unknown key `submodule`; did you mean `submodules`?
         f:5: unknown value `pubic`; did you mean `public`?
-        f:5: invalid type: string "b", expected a sequence
+        f:5: invalid type: string "b", expected a list, such as ["a"]
         f:10: job "a": it needs "tests", which this file does not define; did you mean "test"?
         f:5: job "a": `needs` has a cycle: "a" -> "b" -> "a"
         f:7: job "A (2/2)": its name must be unique, ignoring case

@@ -32,6 +32,33 @@ pub(super) fn warnings(
         }
         Command::Script(_) | Command::Words(_) => {}
     }
+    if matches!(&job.command, Command::Script(script) if script.contains("${{")) {
+        found.push("${{ }} is not expanded; use variables such as $MVM_CI_COMMIT".into());
+    }
+    for (name, service) in &job.services {
+        if let Some(Command::Words(words)) = &service.health
+            && words
+                .first()
+                .is_some_and(|it| it.contains(' ') || it.starts_with("CMD"))
+        {
+            found.push(format!(
+                "{} is taken as a program's name; write the `health` of {name} as one string",
+                quoted(&words[0])
+            ));
+        }
+    }
+    let is_local = |value: &str| {
+        ["localhost", "127.0.0.1"]
+            .iter()
+            .any(|it| value.contains(it))
+    };
+    let mut words = (job.environment.values()).flat_map(|it| it.split(['@', '/', ':']));
+    if let Some(service) = job.services.keys().next()
+        && let Some((name, _)) = job.environment.iter().find(|it| is_local(it.1))
+        && !words.any(|it| job.services.contains_key(it))
+    {
+        found.push(format!("the variable {name} names this machine; a service has its own host name, such as {service}"));
+    }
     found.extend(
         job.selector()
             .examples()

@@ -36,7 +36,7 @@ pub(crate) async fn perform(
         Ok(()) => Ok(rerun.submit(task, force, started_by).await?),
         Err(RerunError::Unavailable(problem)) => return Err(problem),
         Err(refusal) => {
-            // An earlier attempt may have submitted needs or other shards, which have no status yet.
+            // An earlier attempt may have submitted needs or shards that have no status yet.
             let submitter = Submitter {
                 current: rerun.current.clone(),
                 ..rerun.submitter(task)
@@ -78,10 +78,12 @@ impl<'a> Rerun<'a> {
         })
     }
 
-    /// Returns the user's name if the job is manual. Each of its runs needs the permission.
+    /// Returns the user's name if the job is manual, or a deployment that needs a manual job. Each
+    /// of its runs needs the permission.
     pub(super) fn starter(&self, user: &Starter) -> Result<Option<String>, RerunError> {
         let Check { push, name, .. } = self.check;
-        match self.plan.job(name).filter(|it| it.manual) {
+        let job = self.plan.job(name);
+        match job.filter(|it| it.manual || it.deployment && it.needs_start(&self.plan.jobs)) {
             None => Ok(None),
             Some(_) if user.is_admin || self.repository.policy().may_start(push, &user.name) => {
                 Ok(Some(user.name.clone()))

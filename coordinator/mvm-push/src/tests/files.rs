@@ -100,6 +100,10 @@ pub(super) const REVIEWED: File = &[
         ..job("preview", &[])
     },
 ];
+pub(super) const STACKED: File = &[Definition {
+    refs: "branches = []\npull_requests = ['*']",
+    ..job("review", &[]).filtered()
+}];
 pub(super) const TRIGGERED: &[File] = &[
     FILTERED,
     APPROVED,

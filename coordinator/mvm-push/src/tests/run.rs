@@ -69,6 +69,14 @@ impl Run {
         });
     }
 
+    /// Pushes to `main`, and loses the webhook.
+    pub(super) fn push_unreported(&mut self, parent: Commit, file: File) -> Commit {
+        let others = std::mem::take(&mut self.activities);
+        let commit = self.push("main", parent, file);
+        self.activities = others;
+        commit
+    }
+
     /// Looks at the schedules, as a new leader does.
     pub(super) fn fire(&mut self) {
         self.on_node(0, async |node| {

@@ -3,12 +3,14 @@
 use mvm_queue_core::{Change, JobId, RequestId};
 
 use super::{
-    files::{BUILT, CHAIN, File, NAMED, NAMED_CHAIN, PLAIN, RENAMED, SHARDED, TIME_LIMIT_MS},
-    forge::{Commit, NONE, Request, event},
+    files::{
+        BUILT, CHAIN, File, NAMED, NAMED_CHAIN, PLAIN, RENAMED, SHARDED, STACKED, TIME_LIMIT_MS,
+    },
+    forge::{Commit, NONE, Request, event, revision},
     run::{BASE, Run},
     state::{Fate, State},
 };
-use crate::Status;
+use crate::{Push, Status, repository::Base};
 
 /// Enough for the tasks of an event.
 const MOMENT_MS: i64 = 2_000;
@@ -405,5 +407,80 @@ fn an_interrupted_push_keeps_its_target_for_its_smoke_test() {
     assert_eq!(run.finish(), Ok(()));
     for commit in [first, second] {
         assert_eq!(run.status(commit, "production"), Status::Passed);
+    }
+}
+
+#[test]
+fn a_reset_to_the_commit_of_an_abandoned_poll_deploys_it() {
+    let mut run = cluster("github");
+    let first = run.push_unreported(BASE, PLAIN);
+    run.pass(MINUTE_MS);
+    run.poll();
+    while run.state.get().truth.jobs.is_empty() {
+        run.pass(1);
+    }
+    run.state.get().faults.store = 1_000;
+    run.pass(50);
+    run.state.get().faults.store = 0;
+    run.push_unreported(first, PLAIN);
+    run.pass(MINUTE_MS / 2);
+    run.set("main", first);
+    run.ends_with(&[first]);
+}
+
+#[test]
+fn a_test_delivery_hides_no_force_push_while_the_list_lags() {
+    let mut run = cluster("gitea");
+    let old = run.push_with(PLAIN, "test", Fate::Slow);
+    let new = run.push_unreported(BASE, PLAIN);
+    run.lag(10_000);
+    run.test_delivery("main");
+    run.pass(12_000);
+    let late = Push {
+        before: Some(revision(old)),
+        ..event("main", new)
+    };
+    let index = run.state.get().forge.moves.len() - 1;
+    run.send(late, Some(index));
+    run.ends_with(&[new]);
+}
+
+#[test]
+fn a_skip_against_a_requests_former_base_is_not_its_status() {
+    for is_late in [false, true] {
+        let mut run = cluster("github");
+        let lower = run.push("dev/lower", BASE, STACKED);
+        let commit = run.state.get().forge.commit(lower, STACKED);
+        run.set("dev/upper", commit);
+        run.state
+            .get()
+            .fates
+            .insert((commit, "review".into()), Fate::Slow);
+        let mut events = [(1, "dev/lower", commit), (2, "main", BASE)];
+        if is_late {
+            events.reverse();
+        }
+        for (time, branch, base) in events {
+            let base = Base {
+                branch: branch.into(),
+                commit: Some(revision(base)),
+            };
+            let request = Push {
+                pull_request: Some(2),
+                updated_ms: Some(time),
+                base: Some(base),
+                ..event("dev/upper", commit)
+            };
+            run.send(request, None);
+            run.pass(MOMENT_MS);
+        }
+        assert_eq!(run.status(commit, "review"), Status::Running);
+        let (job, reason) = (run.id(commit, "review"), None);
+        run.state
+            .get()
+            .apply(Change::Cancel { job, reason })
+            .unwrap();
+        run.pass(MINUTE_MS);
+        assert_eq!(run.status(commit, "review"), Status::Cancelled);
     }
 }

@@ -10,7 +10,7 @@ const JOBS: &str = "job = [
   { name = 'merge', image = '/a.tar', command = 'a', needs = ['test'], always = true },
   { name = 'release', image = '/a.tar', command = 'a', tags = ['*'], secrets = ['KEY'] },
 ]";
-/// The jobs `a` to `c` deserve warnings, and the others resemble them.
+/// The jobs `a` to `c` and `h` deserve warnings, and the others resemble them.
 const DOUBTFUL: &str = r##"job = [
   { name = 'a', image = '/a.tar', command = "#!/usr/bin/env bash\nset -u; echo -e", tags = ['v[0-9]+'] },
   { name = 'b', image = '/a.tar', command = ['make a', 'make b'], branches = ['*'] },
@@ -19,7 +19,13 @@ const DOUBTFUL: &str = r##"job = [
   { name = 'e', image = '/a.tar', command = "#!/bin/bash\nset -ue", branches = ['*'], forks = false },
   { name = 'f', image = '/a.tar', command = '#!/bin/python3', branches = ['*'], deployment = true },
   { name = 'g', image = '/a.tar', command = ['echo', 'a b'] },
+  { name = 'h', image = '/a.tar', command = 'a ${{ b }}', environment.DB = 'localhost:1', services.db = { image = '/a.tar', health = ['CMD', 'a'] } },
 ]"##;
+const TRIGGERS: &str = "job = [
+  { name = 'test', image = '/a.tar', command = 'a', branches = ['main'], pull_requests = ['main'], paths = ['src'] },
+  { name = 'hunt', image = '/a.tar', command = 'a', branches = ['main'], schedule = '0 2 * * *' },
+  { name = 'ship', image = '/a.tar', command = 'a', branches = ['main'], needs = ['test'], manual = true },
+]";
 /// None of its files exists.
 const NODE: &str = "[[repository]]
 url = 'https://forge.invalid/a/b'
@@ -45,6 +51,8 @@ fn project() -> TempDir {
     fs::write(project.path().join(".mvm-ci.toml"), bytes).unwrap();
     fs::write(project.path().join("node.toml"), NODE).unwrap();
     fs::write(project.path().join("doubtful.toml"), DOUBTFUL).unwrap();
+    fs::write(project.path().join("foreign.toml"), "[[job]]\nenv.A = 'b'").unwrap();
+    fs::write(project.path().join("triggers.toml"), TRIGGERS).unwrap();
     project
 }
 
@@ -95,8 +103,48 @@ fn check_lists_the_jobs_of_a_ref() {
         "check --tag other --config node.toml",
         "check --fork --config node.toml --repo https://forge.invalid/a/c",
         "check node.toml",
+        "check foreign.toml",
         "check missing.toml",
         "check /dev/zero",
+    ]));
+}
+
+#[test]
+fn check_explains_triggers() {
+    expect![[r#"
+        $ check triggers.toml --branch main => 0
+        mvm-ci: triggers.toml is valid; the branch "main" gets 2 jobs (--config also checks a node's permissions)
+        mvm-ci: warning: job "test": it runs whenever "ship" does, which needs it and has no `paths`
+        mvm-ci: warning: job "test": the path "src" matches no file
+        test  runs       if its paths changed
+        ship  runs       on a manual start, after the success of test
+        hunt  scheduled  at `0 2 * * *` in UTC
+        $ check triggers.toml --branch main --config node.toml => 1
+        mvm-ci: triggers.toml is valid; the branch "main" gets 3 jobs
+        mvm-ci: warning: job "test": it runs whenever "ship" does, which needs it and has no `paths`
+        mvm-ci: warning: job "test": the path "src" matches no file
+        test  runs     if its paths changed
+        hunt  refused  the branch "main" may not use a schedule; see `schedules` in the node's [[repository.allow]]
+        ship  runs     on a manual start, after the success of test
+        $ check triggers.toml --base main => 0
+        mvm-ci: triggers.toml is valid; a pull request from the branch "topic" into "main" gets 1 job (--config also checks a node's permissions)
+        mvm-ci: warning: job "test": it runs whenever "ship" does, which needs it and has no `paths`
+        mvm-ci: warning: job "test": the path "src" matches no file
+        test  runs     if its paths changed
+        hunt  skipped  not in its `pull_requests`
+        ship  skipped  not in its `pull_requests`
+        $ check triggers.toml --base other => 0
+        mvm-ci: triggers.toml is valid; a pull request from the branch "topic" into "other" gets 0 jobs (--config also checks a node's permissions)
+        mvm-ci: warning: job "test": it runs whenever "ship" does, which needs it and has no `paths`
+        mvm-ci: warning: job "test": the path "src" matches no file
+        test  skipped  not in its `pull_requests`
+        hunt  skipped  not in its `pull_requests`
+        ship  skipped  not in its `pull_requests`
+    "#]].assert_eq(&transcript(&[
+        "check triggers.toml --branch main",
+        "check triggers.toml --branch main --config node.toml",
+        "check triggers.toml --base main",
+        "check triggers.toml --base other",
     ]));
 }
 
@@ -124,7 +172,7 @@ fn run_names_what_a_job_lacks() {
         $ run test --shard 0 => 2
         mvm-ci: "test" has 2 shards; choose one with --shard 1 to 2
         $ run release => 2
-        mvm-ci: "release" does not run for the branch "topic"; name another ref with --branch or --tag
+        mvm-ci: "release" does not run for the branch "topic"; name another ref with --branch, --tag or --base
         $ run release --tag v1 => 2
         mvm-ci: the job needs a secret; pass --secret KEY=FILE
         $ run release --tag v1 --secret KEY=the-value => 2

@@ -135,6 +135,7 @@ fn absence(file: &JobsFile<'_>, name: &str, commit: &Commit) -> (&'static str, S
         &commit.trigger,
         file.is_for_requests(name),
     ) {
+        (Ref::Fork(_), ..) if file.schedule(name).is_some() => "it has a `schedule`",
         (Ref::Branch(_), Trigger::Request(..), _) => "not in its `pull_requests`",
         (Ref::Fork(_), Trigger::Request(..), true) => "not in its `pull_requests`, or no `forks`",
         (Ref::Branch(_), _, true) => "not in its `branches`; --base shows a pull request",

@@ -34,6 +34,18 @@ fn a_request_has_its_base_in_variables_and_not_its_secrets() {
 }
 
 #[test]
+fn a_request_leaves_the_error_of_a_jobs_file() {
+    let keys = "branches = []\npull_requests = ['main']";
+    let team = team(&format!("{UNPOLLED}\n{FILE}"), &[("review", keys)]);
+    team.commit("2", Some("no TOML"));
+    team.push("topic", "0", "2");
+    team.link("ci/jobs.toml", "2", "error");
+    team.deliver(&request("opened", "2", "main"));
+    team.run("review 2", &success());
+    team.link("ci/jobs.toml", "2", "error");
+}
+
+#[test]
 fn a_schedule_runs_on_the_head_and_outlasts_a_push() {
     let keys = "branches = ['main']\nschedule = '* * * * * *'";
     let team = team(POLLED, &[("nightly", keys)]);
@@ -51,7 +63,11 @@ fn a_schedule_runs_on_the_head_and_outlasts_a_push() {
 #[test]
 fn only_a_named_token_starts_a_manual_job() {
     let keys = format!("{UNPOLLED}\nallow = [{{ branches = ['main'], starters = ['alice'] }}]");
-    let mut team = team(&keys, &[("ship", "manual = true\ndeployment = true")]);
+    let jobs = [
+        ("ship", "manual = true\ndeployment = true"),
+        ("then", "needs = ['ship']\ndeployment = true"),
+    ];
+    let mut team = team(&keys, &jobs);
     let job = team.push("main", "0", "1");
     assert_eq!(team.link("ship", "1", "pending"), job);
     team.take([]);
@@ -86,5 +102,7 @@ fn only_a_named_token_starts_a_manual_job() {
     let claim = team.run("ship 1", &success());
     team.shows(&format!("/jobs/{}", id(&claim)), &["Started by", "alice"]);
     team.shows("/targets", &["started by <bdi>alice"]);
+    let follower = team.run("then 1", &success());
     assert_eq!(start(&bob), 403);
+    assert_eq!(team.rerun(id(&follower), true).status, 403);
 }

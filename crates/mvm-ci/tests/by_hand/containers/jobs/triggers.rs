@@ -54,6 +54,8 @@ fn paths_requests_and_a_manual_start_decide_what_runs() {
     runs(&first);
     is_skipped(&push("main", "echo a >src/notes.md"));
     runs(&push("main", "mv src/é* moved"));
+    runs(&push("main", "ln -sf ../moved src/a; echo b >src/notes.md"));
+    runs(&push("main", "rm src/a; mkdir src/new; echo a >src/new/a"));
     job_of(&push("main", "touch src/bug"), "test", "failure");
     job_of(&push("main", "touch README"), "test", "failure");
     runs(&push("main", "rm src/bug"));
