@@ -102,7 +102,8 @@ impl PlannedFault {
     }
 }
 
-/// Limits the cost of the added bursts to a share of the run's cost.
+/// Limits the cost of the added bursts to a share of the run's cost: a half if it has only aimed
+/// kinds and operations, and otherwise a sixth.
 pub(crate) struct AimBudget {
     pub(crate) spent: Duration,
     pub(crate) divisor: u32,

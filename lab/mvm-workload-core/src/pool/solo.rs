@@ -27,7 +27,8 @@ const REFUSALS_MAX: u32 = 3;
 /// And so are more failures with an error, once a server has taken a change.
 const FAILURES_MAX: usize = 15;
 
-/// After so many errors without a change, the next client takes over, since this one's server may be a replica.
+/// After so many errors without a change, the next client takes over, since this one's server may
+/// be a replica.
 const ERRORS_MAX: u32 = 5;
 
 /// The state of the trial.

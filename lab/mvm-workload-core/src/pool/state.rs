@@ -516,7 +516,7 @@ impl PoolState {
     }
 
     /// Returns the time of the history before which a send's event may have been removed by a named
-    /// operation.
+    /// operation: 5 s after its end, plus its `timeout` if it failed.
     pub(crate) const fn removable_before(&self) -> Duration {
         match self.open_removals {
             0 => self.removals_end,

@@ -245,6 +245,8 @@ async fn find_servers(run: &Run, spec: &Spec, templates: &Templates) -> Outcome<
     Ok(spec.with_servers(servers)?)
 }
 
+/// A container serves if it declares a port, or listens on TCP, on a UDP port that is not
+/// ephemeral, or on a Unix socket in a shared volume. Another machine serves if a service runs.
 pub(super) async fn serves(machine: &Machine) -> Outcome<bool> {
     Ok(match machine.container() {
         Some(own) => {

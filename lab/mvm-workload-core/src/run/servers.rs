@@ -215,6 +215,7 @@ fn choose(candidates: &[Candidate<'_>], port: u16) -> Result<Vec<String>, Vec<St
 }
 
 impl Candidate<'_> {
+    /// A machine is a server if it declares the port, or has the role of one that listens on it.
     fn must_listen(&self, port: u16, listeners: &[&Candidate<'_>]) -> bool {
         let mut declared = self
             .config
