@@ -1,4 +1,8 @@
 //! Requests in a cluster that still has nodes of an earlier release, or its schema.
+//!
+//! A node serves on versions 4 and 5 until every member is upgraded. Version 4 has no records,
+//! deletes no jobs, and takes log chunks one by one. Before version 6, look-ups scan, leases have
+//! no stored length, and deployments are ordinary jobs.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,8 @@
 //!
 //! Nothing can be taken back from it. So whatever may wait for the disk does so in a thread of its own, and after some seconds
 //! the replica ends, as it does after an error, so that another node leads. Its files are opened again once the disk answers.
+//!
+//! Reads have no thread of their own, because they find almost everything in the page cache.
 
 use std::{
     future::Future,

@@ -4,6 +4,11 @@
 //! The record is part of Raft's membership (`Seat`). So a node that knows a voter also knows its
 //! address, and a restored cluster starts without the record of the backup's cluster. The rules
 //! for changing it are in `replica::changes`.
+//!
+//! Joining numbers do not count for the majority, and leaving ones only in Raft's quorum. A number
+//! that is in the leader's `members` and was never in the record counts as a member. `node.json`
+//! has a copy of the committed record, which only serves to find nodes; they ask each other for
+//! newer ones every 5 s.
 
 use std::{collections::BTreeMap, fmt};
 

@@ -1,5 +1,9 @@
 //! Settings of SQLite that must be made for the whole process, before it opens a database: no connection has them, so they
 //! take calls of SQLite's own interface.
+//!
+//! `PRAGMA temp_store = MEMORY` in each transaction would not do. It fails on a connection whose
+//! temporary database is open, as after an upgrade, so one replica would refuse what the others
+//! apply.
 #![allow(unsafe_code)]
 
 use std::{ffi::c_int, ptr, sync::Once};

@@ -1,6 +1,15 @@
 //! What host and guest agree on for programs that use an Antithesis SDK.
 //!
 //! `docs/design/assertions.md` has the design. `mvm-voidstar` repeats three of the paths.
+//!
+//! The random numbers are one SplitMix64 generator, which all processes map and advance atomically.
+//! At each start and restore, the lab overwrites its state with a hash of the run's seed, the
+//! machine's name and its counts of starts and restores. A workload resets the counts and seeds
+//! again once its cluster is formed or restored, so a replay draws the numbers of the run that took
+//! the checkpoint.
+//!
+//! A systemd generator adds `ReadWritePaths` to units that see `/run` read-only, for example by
+//! `ProtectSystem=strict` or `DynamicUser`.
 
 /// The library that SDKs load. The initramfs has it at this path too.
 pub const LIBRARY: &str = "/usr/lib/libvoidstar.so";

@@ -8,6 +8,10 @@
 //! name, and `server` confines them to the folder. `docs/design/shared-folder.md` explains why no
 //! FUSE library is used. The same port carries the requests for [`SharedVolumes`], and the
 //! messages of SDKs.
+//!
+//! Machines have the mount before they are frozen for their snapshot: under an emulator, mounting
+//! it would take half of a resumed machine's CPU time. So the agent answers `FUSE_INIT` itself, and
+//! refuses requests while there is no session.
 
 mod fuse;
 mod host;

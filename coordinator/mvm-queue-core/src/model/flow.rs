@@ -3,6 +3,16 @@
 //! An execution of a workflow is a job of the kind [`FLOW_KIND`]. Who may write its journal is who holds the job, so what
 //! fences a lease fences the journal. What the frames of a journal mean is for the engine, and so is which messages
 //! it has received: it tells by number.
+//!
+//! - Frames are not in the attempts' logs, which belong to one attempt and drop what exceeds their
+//!   limit.
+//! - An append names its first frame. If it is repeated under another request id, it is refused as
+//!   a gap, and the refusal has the next number.
+//! - The ends of a paused job's dependencies are still counted. All else that it waits for is
+//!   checked when it is resumed.
+//! - A retry cuts a journal in one step, because the next attempt must not see the rest.
+//! - A worker that gets a parked workflow too early parks it again, and after a few times keeps it
+//!   in memory, so that the journal grows little.
 
 use std::{collections::BTreeMap, num::NonZeroU64};
 

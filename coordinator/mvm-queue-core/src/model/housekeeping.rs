@@ -2,6 +2,9 @@
 //!
 //! Each of these commands takes a bounded number of steps, so that no entry of the log takes long to apply; the leader
 //! proposes the next when there is more.
+//!
+//! If a job is retried manually before all its dependants are notified of its end, the rest
+//! continue to wait for it. Those that were notified can be retried after it.
 
 use super::{Outcome, Queue, submit::dependency_error};
 use crate::{

@@ -1,4 +1,7 @@
 //! Records: small texts by set and key.
+//!
+//! They are never pruned. They hold the names of drained workers, which a claim checks, and the
+//! commits of a forge's branches and tags.
 
 use std::collections::BTreeMap;
 

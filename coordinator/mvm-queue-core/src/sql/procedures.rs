@@ -4,6 +4,18 @@
 //!
 //! Each procedure begins with the `INSERT` into `requests`. After any read of that table, SQLite would pass the row through a
 //! temporary table, which takes longer than the rest of a short procedure.
+//!
+//! Every node runs every command, so microseconds count:
+//!
+//! - SQLite makes a temporary table for an `INSERT ... SELECT` into a table with triggers, for `IN`
+//!   with more than two constants, and for sorting. So `finished_at_ms` says whether a job has
+//!   ended, and JSON is opened only where a plain comparison does not decide.
+//! - Each subquery opens its tables again. So one join decides a command, and `changes()` and
+//!   `last_insert_rowid()` replace look-ups of the request.
+//! - A finish with a claim has its own procedure, so that eight of them can share a statement.
+//!
+//! Triggers have no `WITH`, and their query plans do not show sorting. The plan tests name the
+//! searches instead.
 
 mod claim;
 mod flow;

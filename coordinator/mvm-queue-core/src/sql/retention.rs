@@ -1,5 +1,7 @@
 //! Retention in bytes. The leader turns the limit into a time for [`crate::Change::Prune`], so no
 //! write has to count bytes.
+//!
+//! A counter would also need a pass over all jobs in the upgrade.
 
 use std::ops::ControlFlow;
 

@@ -2,6 +2,9 @@
 //!
 //! A leader reads [`VERSION_QUERY`] and proposes [`upgrade`]. If two leaders propose it, the second one fails as a whole,
 //! on every replica: its first statement adds a view that exists then.
+//!
+//! To change a procedure, raise [`VERSION`], and add triggers or views that are gone to `RETIRED`.
+//! A new argument needs a new procedure name while old nodes may lead.
 
 use super::{
     Statement, Value, lookup,

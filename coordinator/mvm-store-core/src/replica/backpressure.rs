@@ -2,6 +2,8 @@
 //!
 //! Raft queues all committed entries for the database in memory. So the follower delays new entries
 //! while that queue is long, and they wait in the leader's log. Heartbeats are not delayed.
+//!
+//! It never waits for uncommitted entries, which only further entries may commit.
 
 use crate::replica::Replica;
 

@@ -2,6 +2,8 @@
 //!
 //! What most hold is right. A replica that holds something else gets its database anew from the others. Where no majority
 //! agrees, the leader's counts, since it is what clients were told, unless the leader's own reads fail.
+//!
+//! Without a majority, a comparison does not prove data that was converted from the first release.
 
 use async_recursion::async_recursion as boxed;
 use std::{collections::HashMap, sync::Weak, time::Duration};

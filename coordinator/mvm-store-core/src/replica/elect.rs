@@ -6,6 +6,9 @@
 //!
 //! In turn, a leader that no majority answers steps down. Otherwise the followers that it still reaches would refuse their votes
 //! to a majority that could serve.
+//!
+//! openraft 0.9 does not do that. Stepping down takes `election_min_ms` plus `election_max_ms` and
+//! one round of heartbeats.
 
 use std::{
     sync::{

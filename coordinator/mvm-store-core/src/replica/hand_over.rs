@@ -7,6 +7,8 @@
 //!    Append with the successor's vote ───────────────────────▶ stop following
 //!    Lead ──────────────────────────────▶ stands for election
 //! ```
+//!
+//! A node of 0.1.0 does not report its free space, and ranks after those known to have enough.
 
 use std::{cmp::Reverse, time::Duration};
 

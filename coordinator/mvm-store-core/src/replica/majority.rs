@@ -3,6 +3,8 @@
 //! Raft counts voters, and there are fewer of those while a node replaces its disk or the cluster
 //! grows. Its quorum can then be too small: two of four members, or one of three. In that case the
 //! leader waits for further copies. Otherwise a commit proves the majority, and nothing is added.
+//!
+//! Elections and reads use Raft's quorum, so that members can join.
 
 use std::time::Duration;
 

@@ -6,6 +6,10 @@
 //!
 //! Raft changes the voters in two steps, with a joint membership between them that needs a majority of the old voters and of the new
 //! ones. The request that began a change may be gone before the second step, so every leader finishes what it finds.
+//!
+//! A node 1 that lists only itself and accepts other nodes listens for `election_max_ms` and one
+//! heartbeat before it founds a cluster. With `tls_ca`, the first refused connection of a certified
+//! host counts as a contact.
 
 use async_recursion::async_recursion as boxed;
 use std::{

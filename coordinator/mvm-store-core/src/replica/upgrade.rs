@@ -3,6 +3,8 @@
 //! The leader writes a version into the cluster's record once every member has reported at least
 //! that one. An older node cannot decode a membership with that record. So it takes no later entry
 //! and no copy of the database, and cannot be elected. The leader does not admit it either.
+//!
+//! The version is 1 for 0.1.1, and 2 for 0.1.2. Release 0.1.0 has no record.
 
 use std::{
     collections::BTreeMap,

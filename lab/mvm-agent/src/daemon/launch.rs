@@ -3,6 +3,14 @@
 //! The daemon is not copied for it. Under an emulator such a copy, and each attempt to execute what is not there, is a good
 //! part of what a small program takes. What becomes of it is its owner's business: [`super::command`],
 //! [`super::services`], [`super::terminal`].
+//!
+//! Two ways to start commands sooner were not chosen:
+//!
+//! - One shell that forks for each command would take 5 to 6 ms for a call, calculated from forks
+//!   measured in a guest. All commands would have the same `$$`, which programs write to pid files.
+//! - A shell that starts before its command arrives takes 4 ms instead of 6, and gains nothing for
+//!   calls in a row. Concurrent commands can inherit its pipe, and it keeps the file system of its
+//!   directory busy.
 
 use std::collections::BTreeMap;
 use std::env;

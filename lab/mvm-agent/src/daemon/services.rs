@@ -3,6 +3,10 @@
 //! The daemon reads each service's output into a [`Backlog`]. Who follows a service, and how far, is the
 //! conversation's knowledge ([`super::follow`]); it is asked anew in every round, so that a follower that
 //! is gone holds nothing back. Starting the process is [`super::launch`]'s business.
+//!
+//! Without a follower, the oldest bytes are dropped, and the next follower learns how many. A
+//! service ends with its first process, and signals still reach the rest of its group. Starting a
+//! service of the same name kills that rest; followers still get all of the old output.
 
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;

@@ -1,6 +1,9 @@
 //! Terminals: a program in a session of its own, on a pseudo-terminal whose other side is the host's.
 //!
 //! Commands with pipes are [`super::command`]'s.
+//!
+//! When the host closes the stream or begins another conversation, the session gets `SIGHUP`.
+//! Processes that ignore it keep running, as with ssh.
 
 use std::ffi::CString;
 use std::fs;

@@ -1,12 +1,16 @@
 //! What host and guest say to each other: packets, frames of a conversation, requests and answers.
 //!
-//! `docs/design/agent-channel.md` draws the exchanges. In short: the host opens a *conversation* with a
+//! `docs/design/agent-channel.md` has the design. In short: the host opens a *conversation* with a
 //! [`Hello`] carrying a fresh nonce; every [`Frame`] of it carries that nonce, a sequence number per
 //! direction and a stream. A stream is one request: the host opens it with [`ToGuest::Open`], data flows
 //! under credit, and the guest ends it with exactly one [`ToHost::Done`] or [`ToHost::Failed`].
 //!
 //! Nothing here does I/O; how packets travel on bytes is [`crate::wire`]. What can be asked and answered
 //! is in `request.rs`; the folder in common has a port of its own, see `shared.rs`.
+//!
+//! A gap in the sequence numbers ends the conversation. So does an accepted [`Request::Part`]: its
+//! followers end without a message, the guest sends nothing after its answer, not even `Gone`, and
+//! later requests of the host fail as closed.
 
 mod request;
 mod shared;

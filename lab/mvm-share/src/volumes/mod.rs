@@ -3,6 +3,9 @@
 //! They are a file system of the lab's own: inodes in memory, and blocks in one temporary file. So
 //! owners need no privileges, no name of a guest reaches the host's kernel, and a checkpoint is two
 //! files. `docs/design/shared-volumes.md` explains the caching.
+//!
+//! Guests' kernels check permissions, and a guest makes the copy for its private disk from the
+//! served files.
 
 mod blocks;
 mod locks;

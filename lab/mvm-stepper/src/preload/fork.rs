@@ -1,4 +1,7 @@
 //! Copies a QEMU at a barrier. The copy has only the CPU's thread, and new sockets.
+//!
+//! It also gets the input that QEMU had not read. Without the monitor's thread, the stepper sets
+//! links and reports a shutdown by itself.
 
 use std::{
     ffi::{c_int, c_long, c_uint, c_ulong},

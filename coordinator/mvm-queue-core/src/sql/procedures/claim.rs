@@ -1,4 +1,8 @@
 //! The procedure that chooses a job for a worker.
+//!
+//! If no job is ready, the leader answers by a linearizable read instead, unless an earlier try of
+//! that request is in its log. A try that arrives even later may take a job that no worker hears
+//! of; its lease then runs out.
 
 use super::{IF_CHANGED, PICKED, Procedure, step, took_effect};
 use crate::{command::DRAINED_WORKERS, limits::OWN_JOB_HEAD_START};

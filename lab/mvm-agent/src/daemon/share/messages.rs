@@ -2,6 +2,9 @@
 //!
 //! A write that ends a line returns when the host has acknowledged the line. Unfinished lines stay
 //! here, apart for each open file, so the host keeps no state that a checkpoint would have to save.
+//!
+//! Closing the file ends a line. Writers wait during a checkpoint, after which the agent repeats
+//! the lines that were not acknowledged; a repeated assertion changes nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 

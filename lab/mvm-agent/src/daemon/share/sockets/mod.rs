@@ -1,4 +1,10 @@
 //! The thread that relays the Unix sockets of shared volumes (`docs/design/shared-volumes.md`).
+//!
+//! A kernel finds a listener by its inode, so the client's agent binds one of its own to that
+//! inode: the lab answers the `mknod` of an unlisted alias with the existing node. The agent holds
+//! each lookup until the server's agent has said whether the socket listens.
+//!
+//! A named pipe is not relayed: the agent watches it with `inotify`, and reports an `open`.
 
 mod local;
 mod stream;
