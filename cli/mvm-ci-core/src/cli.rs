@@ -7,6 +7,7 @@ mod debug;
 mod flow;
 mod generate;
 mod groups;
+mod help;
 mod init;
 mod job;
 mod job_file;
@@ -67,7 +68,10 @@ pub use self::{
     worker::WorkerArgs,
     workload::{ClientArgs, ExplainArgs, RegressArgs, ReplayRunArgs, ShrinkArgs, WorkloadArgs},
 };
-pub(crate) use self::{groups::with_grouped_help, workload::LATEST};
+pub(crate) use self::{
+    help::{program, with_tip},
+    workload::LATEST,
+};
 
 /// The output of `--version`. Packagers set `MVM_CI_COMMIT` to a commit and its date. Development
 /// builds leave it unset, because changing it recompiles this crate.
@@ -142,13 +146,13 @@ pub enum Command {
     Doctor(DoctorArgs),
     /// Writes a test that passes as it is, to start from
     ///
-    /// It overwrites nothing: if the folder already has a test or one of the files, no file is
+    /// It overwrites nothing: if the directory already has a test or one of the files, no file is
     /// written.
     Init(InitArgs),
     /// Runs one command in a fresh machine from a container image
     ///
-    /// The machine gets a copy of the current folder at /workspace, and the command starts there.
-    /// Changes are not copied back.
+    /// The machine gets a copy of the current directory at /workspace, and the command starts
+    /// there. Changes are not copied back.
     Run(RunCommandArgs),
     /// Runs jobs of a cluster on this host, which needs no open port
     ///
@@ -170,7 +174,7 @@ pub enum Command {
 #[derive(Debug, Args)]
 #[command(after_help = serve_help())]
 pub struct ServeArgs {
-    /// Configuration file [default: mvm-ci.toml in the current folder, if there is one]
+    /// Configuration file [default: mvm-ci.toml in the current directory, if there is one]
     #[arg(long, value_name = "PATH")]
     pub config: Option<PathBuf>,
     /// This node's ID among the members, from 1 [default: 1]
@@ -304,20 +308,30 @@ pub struct DemoArgs {
 /// Flags of `mvm-ci test`.
 #[derive(Debug, Args)]
 pub struct TestArgs {
-    /// Tests to run: scenarios by name, folders with topology.toml and test.py, or NAME.toml with
-    /// NAME.py beside it; a topology with a workload needs no script, and neither does a compose
-    /// file or a folder with one [default: the built-in regression scenarios]
-    #[arg(default_value_if("files", ArgPredicate::IsPresent, "."))]
+    /// Tests to run: directories, topology or compose files, or names of scenarios [default: the
+    /// built-in regression scenarios]
+    ///
+    /// A test is a directory with topology.toml and test.py, or NAME.toml with NAME.py beside it. A
+    /// topology with a workload needs no script, and neither does a compose file or a directory
+    /// with one. A scenario is a test that ships with mvm-ci.
+    #[arg(
+        value_name = "TESTS",
+        default_value_if("files", ArgPredicate::IsPresent, ".")
+    )]
     pub scenarios: Vec<String>,
-    /// Lists the selected tests without running them, or all scenarios if none is named
+    /// Validates the files of the tests and lists them, without booting a machine
+    ///
+    /// If no test is selected, it lists all scenarios.
     #[arg(long)]
     pub list: bool,
     /// Runs only tests whose name contains this string; searches the regression scenarios if none
     /// is named
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
-    /// Number of parallel runs or episodes; the longest start first. Without it, a deterministic
-    /// hunt uses all CPUs, as far as memory allows [default: half as many as there are processors]
+    /// Number of parallel runs or episodes [default: half as many as there are processors]
+    ///
+    /// The longest start first. Without this flag, a deterministic hunt uses all CPUs, as far as
+    /// memory allows.
     #[arg(long, value_name = "RUNS")]
     pub jobs: Option<NonZeroUsize>,
     /// Number of times to run each test
@@ -331,7 +345,9 @@ pub struct TestArgs {
     /// Seed of all random choices, as printed by a failed run [default: drawn for each run]
     #[arg(long, value_name = "NUMBER")]
     pub seed: Option<u64>,
-    /// Writes the results of runs and steps to this file as JUnit XML, and creates its folder
+    /// Writes the results of runs and steps to this file as JUnit XML
+    ///
+    /// Its directory is created if it is missing.
     #[arg(long, value_name = "PATH")]
     pub junit: Option<PathBuf>,
     /// Writes every event to standard output as a line of JSON
@@ -355,8 +371,9 @@ pub struct TestArgs {
     /// Workload overrides.
     #[command(flatten)]
     pub workload: WorkloadArgs,
-    /// Runs on virtual time, so that the same seed gives the same run on a quiet or a busy host;
-    /// always emulated
+    /// Runs on virtual time, so that the same seed gives the same run
+    ///
+    /// The load of the host has no effect on the run. The machines are always emulated.
     // The heading of `workload` would otherwise apply to the fields after it.
     #[arg(long, help_heading = None)]
     pub deterministic: bool,
@@ -371,14 +388,15 @@ pub struct TestArgs {
 /// Flags of `mvm-ci report`.
 #[derive(Debug, Args)]
 pub struct ReportArgs {
-    /// The run folder; report.html is written there
+    /// The run directory; report.html is written there
+    #[arg(value_name = "RUN")]
     pub run_folder: PathBuf,
 }
 
 /// Flags of `mvm-ci repl`.
 #[derive(Debug, Args)]
 pub struct ReplArgs {
-    /// A topology or compose file, or a folder with one; test_script() runs the script beside it
+    /// A topology or compose file, or a directory with one; test_script() runs the script beside it
     #[arg(
         required = false,
         required_unless_present = "files",
@@ -417,7 +435,7 @@ pub enum ImageCommand {
 #[command(mut_arg("memory_mib", |flag| flag.hide(true)), mut_arg("no_flush", |flag| flag.hide(true)))]
 #[command(mut_arg("excused", |flag| flag.hide(true)), mut_arg("known_failures", |flag| flag.hide(true)))]
 pub struct ImageBuildArgs {
-    /// A topology or compose file, or a folder with one
+    /// A topology or compose file, or a directory with one
     #[arg(
         required = false,
         required_unless_present = "files",
@@ -473,7 +491,7 @@ fn serve_help() -> String {
          stop_grace_ms, flow_listen, flow_slots, flow_secrets, flow_limits, retain_jobs, retain_days, retain_bytes, \
          tls_cert, tls_key, tls_ca, cluster_tls, allowed_hosts, rate_limit_per_s, connections_max, \
          p2p, p2p_listen, p2p_addresses, p2p_relay, p2p_relay_ca, public_url.\n\n\
-         Tables, for the file only: [machines] (jobs in VMs), [[repository]] (jobs for pushes).\n\n\
+         Tables, for the file only: [machines] (jobs in machines), [[repository]] (jobs for pushes).\n\n\
          The HTTP interface:\n{}",
         mvm_node_core::http::api_help()
     )

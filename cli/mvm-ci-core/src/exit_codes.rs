@@ -157,7 +157,10 @@ pub const CHECK_EXIT_CODES: &[(u8, &str)] = &[
 /// The table of `mvm-ci shrink`.
 pub const SHRINK_EXIT_CODES: &[(u8, &str)] = &[
     (0, "the run failed again; the smallest schedule is printed"),
-    (USAGE, "usage: the folder has no failed run of a workload"),
+    (
+        USAGE,
+        "usage: the directory has no failed run of a workload",
+    ),
     (
         UNKNOWN,
         "unknown: the run did not fail again, or the result did not replay exactly",
@@ -261,7 +264,6 @@ mod tests {
                 .map(|(code, meaning)| format!("| {code} | {meaning} |\n"));
             // Only a command's first row names it.
             let rows = format!("| {commands} {}", Vec::from_iter(rows).join("| "));
-            let rows = rows.replace("folder", "directory");
             assert!(page.contains(&rows), "docs/exit-codes.md lacks\n{rows}");
         }
         assert!(page.contains(&format!("| `ssh`, `console` | {DETACHED} |")));

@@ -19,8 +19,8 @@ const FILE: &str = "The file";
 #[derive(Debug, Default, Args)]
 #[command(after_help = super::codes(CHECK_EXIT_CODES))]
 pub struct CheckArgs {
-    /// Histories (JSON, EDN, history.txt or jepsen.log, also gzipped), or Jepsen's store folders; -
-    /// for standard input
+    /// Histories (JSON, EDN, history.txt or jepsen.log, also gzipped), or Jepsen's store
+    /// directories; - for standard input
     #[arg(required = true, value_name = "HISTORY")]
     pub histories: Vec<PathBuf>,
     /// Prints each result as a line of JSON

@@ -104,7 +104,7 @@ pub enum BackupCommand {
 pub struct FetchArgs {
     /// Backup name [default: the newest]
     pub name: Option<String>,
-    /// File for the backup, which must not exist yet [default: its name, in the current folder]
+    /// File for the backup, which must not exist yet [default: its name, in the current directory]
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,
 }

@@ -121,7 +121,7 @@ pub struct RunCommandArgs {
     /// A user's command.
     #[command(flatten)]
     pub one_shot: Option<OneShotArgs>,
-    /// Folder with the order of a worker
+    /// Directory with the order of a worker
     #[arg(long, hide = true, exclusive = true, value_name = None)]
     pub job: Option<PathBuf>,
 }

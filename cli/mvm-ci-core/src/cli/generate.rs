@@ -9,7 +9,8 @@ use clap::{Args, ValueEnum};
 pub struct GenerateArgs {
     /// Files to generate
     pub what: GenerateTarget,
-    /// Output folder; created if it is missing
+    /// Output directory; created if it is missing
+    #[arg(value_name = "DIR")]
     pub folder: PathBuf,
 }
 

@@ -26,22 +26,20 @@ const GROUPS: [(&str, &[&str]); 4] = [
 ];
 
 /// Returns the program with a help that lists its commands in groups.
-pub(crate) fn with_grouped_help(program: Command) -> Command {
+pub(super) fn with_grouped_help(program: Command) -> Command {
     let styles = program.get_styles();
     let (header, literal) = (*styles.get_header(), *styles.get_literal());
-    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    let mut template =
+        String::from("{about-with-newline}\n{usage-heading} {usage} | --help | --version");
     for (title, names) in GROUPS {
-        let _ = writeln!(template, "\n{header}{title}:{header:#}");
+        let _ = write!(template, "\n\n{header}{title}:{header:#}");
         for name in names {
             let about = program.find_subcommand(name).and_then(Command::get_about);
             let about = about.map(ToString::to_string).unwrap_or_default();
-            let _ = writeln!(template, "  {literal}{name:<9}{literal:#} {about}");
+            let _ = write!(template, "\n  {literal}{name:<9}{literal:#} {about}");
         }
     }
-    let _ = write!(
-        template,
-        "\n{header}Options:{header:#}\n{{options}}{{after-help}}"
-    );
+    template.push_str("{after-help}");
     program.help_template(template)
 }
 

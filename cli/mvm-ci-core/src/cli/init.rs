@@ -10,7 +10,7 @@ pub struct InitArgs {
     /// Test to write
     #[arg(value_enum, default_value = "script")]
     pub template: Template,
-    /// Folder for the files; it is created if it is missing
+    /// Directory for the files; it is created if it is missing
     #[arg(default_value = ".")]
     pub dir: PathBuf,
 }

@@ -53,7 +53,7 @@ pub enum JobCommand {
     Delete(OneJobArgs),
     /// Checks a repository's job file, and lists the jobs of a push; needs no node
     Check(CheckJobsArgs),
-    /// Runs one job of a job file in a VM on this host; needs no node
+    /// Runs one job of a job file in a machine on this host; needs no node
     Run(RunJobArgs),
 }
 
@@ -97,7 +97,7 @@ pub struct WorkArgs {
     /// Script to run with /bin/sh, or with the interpreter in its #! line
     #[arg(long, value_name = "TEXT|@FILE|-")]
     pub script: Option<String>,
-    /// Command to run on a node
+    /// Command that a worker runs
     #[arg(last = true, value_name = "COMMAND")]
     pub command: Vec<String>,
     /// Environment variable for the command or script
@@ -213,9 +213,9 @@ pub struct ArtifactsArgs {
     /// Job ID
     #[arg(value_name = "ID", value_parser = job_id)]
     pub id: JobId,
-    /// Only this file or folder
+    /// Only this file or directory
     pub path: Option<PathBuf>,
-    /// Downloads the files into this folder, and replaces those of the same names
+    /// Downloads the files into this directory, and replaces those of the same names
     #[arg(short, long, value_name = "DIR")]
     pub output: Option<PathBuf>,
     /// Attempt that kept them [default: the latest]

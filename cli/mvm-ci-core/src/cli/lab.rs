@@ -18,7 +18,7 @@ pub struct RunArgs {
     #[arg(long)]
     pub cold: bool,
     /// Captures all network traffic, including dropped frames and the reason, to network.pcapng in
-    /// the run folder
+    /// the run directory
     #[arg(long)]
     pub capture: bool,
     /// QEMU accelerator for the machines
@@ -36,15 +36,15 @@ pub struct RunArgs {
         default_missing_value = "gtk"
     )]
     pub display: Option<String>,
-    /// The location of run folders.
+    /// The location of run directories.
     #[command(flatten)]
     pub runs: RunsArgs,
 }
 
-/// The location of run folders.
+/// The location of run directories.
 #[derive(Debug, Args)]
 pub struct RunsArgs {
-    /// Parent folder of the run folders
+    /// Parent directory of the run directories
     #[arg(
         long,
         value_name = "PATH",
@@ -74,7 +74,7 @@ pub enum AcceleratorArg {
 The variable QEMU_OPTS adds arguments to every machine's QEMU, for `mvm-ci test` too."
 )]
 pub struct UpArgs {
-    /// A topology or compose file, or a folder with one
+    /// A topology or compose file, or a directory with one
     #[arg(
         required = false,
         required_unless_present = "files",
@@ -95,7 +95,7 @@ pub struct UpArgs {
 /// Flags of `mvm-ci pytest-engine`.
 #[derive(Debug, Args)]
 pub struct PytestArgs {
-    /// A topology or compose file, or a folder with one
+    /// A topology or compose file, or a directory with one
     pub topology: PathBuf,
     /// Name of the run
     #[arg(long)]
@@ -132,7 +132,7 @@ pub struct SshArgs {
 /// Flags of `mvm-ci console`.
 #[derive(Debug, Args)]
 #[command(after_help = attach_help(
-    "Shows the last lines, then follows the console across restarts. Ctrl-] detaches; all other input goes to\n\
+    "Shows the last lines, then follows the console across restarts. Ctrl-] detaches; all other input goes to \
      the machine. A minimal machine ignores input unless a program of yours opens /dev/console.\n\nExit codes: 0,",
 ))]
 pub struct ConsoleArgs {
@@ -146,13 +146,13 @@ pub struct ConsoleArgs {
 /// Flags that select a running lab.
 #[derive(Debug, Args)]
 pub struct LabArgs {
-    /// Run folder of the lab to attach to [default: the lab that started last]
-    #[arg(long, value_name = "FOLDER")]
+    /// Run directory of the lab to attach to [default: the lab that started last]
+    #[arg(long, value_name = "DIR")]
     pub run: Option<PathBuf>,
     /// Control socket of the lab to attach to
     #[arg(long, value_name = "PATH", env = "MVM_CI_CONTROL", value_parser = path_with_home())]
     pub control: Option<PathBuf>,
-    /// The location of run folders.
+    /// The location of run directories.
     #[command(flatten)]
     pub runs: RunsArgs,
 }

@@ -46,7 +46,7 @@ pub struct MachineArgs {
     /// Directory that is kept between jobs of the branch on one host
     #[arg(long, value_name = "NAME=PATH", value_parser = value::variable, requires = "repo")]
     pub cache: Vec<(String, String)>,
-    /// File, folder or glob pattern in the workspace to keep
+    /// File, directory or glob pattern in the workspace to keep
     #[arg(long, value_name = "PATH", requires = "image")]
     pub artifact: Vec<String>,
     /// Variable with the content of a file, hidden from readers and masked in the output

@@ -8,7 +8,6 @@ use super::{LATEST, lab::RunsArgs};
 
 /// Flags of `mvm-ci pack`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mvm-ci pack --output bug.mvmpack\n  mvm-ci replay bug.mvmpack")]
 pub struct PackArgs {
     /// A run directory, or a directory of runs to take the latest failed run from; `latest` takes
     /// it from --runs

@@ -50,22 +50,28 @@ pub struct WorkloadArgs {
     /// User that clients log in as
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// Password of that user; it is saved in the run folder, and printed in commands that repeat
+    /// Password of that user; it is saved in the run directory, and printed in commands that repeat
     /// the run
     #[arg(long)]
     pub password: Option<String>,
     /// Database that clients use, by name or number
     #[arg(long, value_name = "NAME")]
     pub database: Option<String>,
-    /// Fault kinds and declared operations to inject, separated by commas; each occurs in the run.
-    /// `default,-power` subtracts a kind; `-power` alone subtracts it from the topology's kinds
+    /// Fault kinds and declared operations to inject, separated by commas
+    ///
+    /// Each occurs in the run. `default,-power` subtracts a kind; `-power` alone subtracts it from
+    /// the topology's kinds.
     #[arg(long, value_parser = faults(), value_name = "KINDS", value_delimiter = ',', num_args = 1, allow_hyphen_values = true)]
     pub faults: Vec<String>,
-    /// Duration of the fault phase, 1s to 1d; waiting for the system does not count
+    /// Duration of the fault phase of one run, 1s to 1d; for many runs, use --for
+    ///
+    /// Waiting for the system does not count. In a hunt, it fixes the length of every episode.
     #[arg(long, value_name = "DURATION", value_parser = time)]
     pub time: Option<Duration>,
-    /// Runs episodes with different seeds for this long after the first fault, or until one
-    /// fails
+    /// Hunts: runs the test with new seeds for this long, or until a run fails
+    ///
+    /// The duration counts from the first fault. Each run of a hunt is an episode, whose length
+    /// --time sets.
     #[arg(long = "for", value_name = "DURATION", value_parser = super::lifetime)]
     pub hunt: Option<Duration>,
     /// Continues injecting faults after the first violation
@@ -207,7 +213,7 @@ fn time(text: &str) -> Result<Duration, DurationError> {
     duration::within(duration::parse(text)?, WorkloadSection::TIME)
 }
 
-/// In place of a run folder: the latest run that failed.
+/// In place of a run directory: the latest run that failed.
 pub(crate) const LATEST: &str = "latest";
 
 /// Flags of `mvm-ci replay`.

@@ -48,12 +48,12 @@ mod workload;
 
 use std::{io::Write as _, process::ExitCode, time::Duration};
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 use futures_util::future::LocalBoxFuture;
 
 use self::{progress::Spinners, result::finish};
 use crate::{
-    cli::{Cli, Command, FlowCommand, LogArgs, LogFormat, with_grouped_help},
+    cli::{Cli, Command, FlowCommand, LogArgs, LogFormat, program, with_tip},
     command_error::{CommandError, CommandResult, ErrorContext as _},
 };
 
@@ -62,7 +62,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Parses the program's arguments and runs the command.
 pub fn main() -> ExitCode {
-    let mut program = with_grouped_help(Cli::command());
+    let mut program = program();
     let words = Vec::from_iter(std::env::args_os());
     let matches = program.try_get_matches_from_mut(&words);
     let parsed = matches.and_then(|matches| {
@@ -70,7 +70,7 @@ pub fn main() -> ExitCode {
     });
     run(parsed.unwrap_or_else(|error| {
         result::print_usage_error(&error, &words);
-        error.exit()
+        with_tip(error).exit()
     }))
 }
 

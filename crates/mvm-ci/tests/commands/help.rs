@@ -1,8 +1,74 @@
 //! What `--help` tells.
 
+use clap::{Command, CommandFactory as _};
 use expect_test::{Expect, expect};
+use mvm_ci_core::cli::Cli;
 
 use crate::shell::{program, said};
+
+/// Returns the name of each visible command, such as `mvm-ci job list`, with its help at 100 columns.
+fn every_help(flag: &str) -> Vec<(String, String)> {
+    let root = Cli::command();
+    let mut pending: Vec<(Vec<&str>, &Command)> = vec![(Vec::new(), &root)];
+    let mut helps = Vec::new();
+    while let Some((path, command)) = pending.pop() {
+        for child in command.get_subcommands() {
+            if !child.is_hide_set() {
+                let mut path = path.clone();
+                path.push(child.get_name());
+                pending.push((path, child));
+            }
+        }
+        let name = format!("mvm-ci {}", path.join(" "));
+        let mut call = program(&path);
+        call.arg(flag).env("COLUMNS", "100");
+        let text = said(call);
+        let help = text.strip_suffix("exit 0\n").unwrap();
+        helps.push((name.trim_end().to_owned(), help.to_owned()));
+    }
+    assert!(helps.len() > 70, "only {} commands were found", helps.len());
+    helps
+}
+
+#[test]
+fn short_help_fits_a_screen() {
+    for (name, help) in every_help("-h") {
+        let lines = help.lines().count();
+        assert!(lines <= 40, "`{name} -h` has {lines} lines:\n{help}");
+    }
+}
+
+#[test]
+fn long_help_ends_with_examples() {
+    for (name, help) in every_help("--help") {
+        let (_, examples) = help.split_once("\nExamples:\n").unwrap_or_default();
+        let count = examples.lines().count();
+        assert!((1..=3).contains(&count), "{name} has {count} examples");
+        // This also finds an example that is too long for one line.
+        let start = format!("  {name}");
+        for line in examples.lines() {
+            assert!(line.starts_with(&start), "{name}: {line}");
+        }
+        assert!(!help.contains("folder"), "write \"directory\":\n{help}");
+    }
+}
+
+#[test]
+fn short_help_points_to_the_flags_that_it_omits() {
+    let short = said(program(&["test", "-h"]));
+    assert!(short.contains("--for <DURATION>"), "{short}");
+    assert!(!short.contains("--warm"), "{short}");
+    assert!(short.contains("`mvm-ci test --help`"), "{short}");
+    assert!(said(program(&["test", "--help"])).contains("--warm"));
+}
+
+#[test]
+fn hunt_leads_to_test() {
+    let text = said(program(&["hunt", "my-test"]));
+    assert!(text.contains("mvm-ci test DIR --for 10m"), "{text}");
+    assert!(!text.contains("'run'"), "{text}");
+    assert!(text.ends_with("exit 2\n"), "{text}");
+}
 
 #[test]
 fn help_tells_every_flag() {
@@ -460,7 +526,7 @@ fn help_tells_every_flag() {
 
 #[test]
 fn help_of_serve_names_the_settings_for_pushes() {
-    let help = said(program(&["serve", "-h"]));
+    let help = said(program(&["serve", "--help"]));
     for text in [
         "public_url",
         "[machines]",

@@ -15,6 +15,14 @@ const LAST_HELP: &str =
 /// Without `--test`, a run that has kept its inputs is debugged with those.
 const DEFAULT_CHANGED: [&str; 2] = ["log", "test"];
 
+/// Placeholders and descriptions of defaults that have other words now. No command line has them.
+const REWORDED: [(&str, &str); 4] = [
+    ("[SCENARIOS]", "[TESTS]"),
+    ("<RUN_FOLDER>", "<RUN>"),
+    ("<FOLDER>", "<DIR>"),
+    ("current folder", "current directory"),
+];
+
 #[test]
 fn every_command_takes_what_it_took() {
     for help in [HELP, LAST_HELP] {
@@ -73,7 +81,7 @@ fn what_a_command_takes_no_more_is_noticed() {
         "mvm-ci up --kernel <PATH>: is gone",
         "mvm-ci up --runs <PATH>: the default was mvm-ci-runs",
         "mvm-ci console --control <PATH>: MVM_CI_CONTROL does not set it",
-        "mvm-ci console --folder <FOLDER>: must be given",
+        "mvm-ci console --folder <DIR>: must be given",
         "mvm-ci doctor: is gone",
     ];
     assert_eq!(lost(HELP, changed), expected);
@@ -82,6 +90,11 @@ fn what_a_command_takes_no_more_is_noticed() {
 /// What a release took, and this command line does not, or takes otherwise.
 fn lost(released: &str, mut program: Command) -> Vec<String> {
     program.build();
+    let released = REWORDED
+        .iter()
+        .fold(released.to_owned(), |help, &(then, now)| {
+            help.replace(then, now)
+        });
     let mut lost = Vec::new();
     for section in released.split("## ").skip(1) {
         let (title, help) = section.split_once('\n').unwrap();
