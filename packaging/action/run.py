@@ -288,7 +288,7 @@ def test() -> int:
     elif failed:
         archive = make_archive(list(failed), runs.parent)
         text += repetition([outcome["command"] for outcome in failed.values() if outcome])
-        text += f"\nThe run folders are in the artifact `{archive.name}`.\n"
+        text += f"\nThe run directories are in the artifact `{archive.name}`.\n"
         add_line("GITHUB_OUTPUT", f"failures={archive}")
     if accelerator := accelerator_of(runs):
         text += f"\nThe machines ran with {plain(accelerator)}.\n"
@@ -600,7 +600,7 @@ def content_digest(cache: Path) -> str:
 
 
 def entries(cache: Path) -> list[str]:
-    """Kernels, images, snapshots and checkpoints: folders that are named by the hash of what they hold."""
+    """Kernels, images, snapshots and checkpoints: directories that are named by the hash of what they hold."""
     return sorted(str(path.relative_to(cache)) for path in cache.glob(f"*/{'[0-9a-f]' * 64}") if path.is_dir())
 
 

@@ -48,7 +48,7 @@ pub(crate) enum Task {
     Soak(SoakOptions),
     /// Build the modules of `guests/` to WebAssembly and put them into `guests/built`
     ///
-    /// Tests them, then fetches Debian's Rust compiler into the target folder if it is not there yet; installs nothing.
+    /// Tests them, then fetches Debian's Rust compiler into the target directory if it is not there yet; installs nothing.
     Guests(GuestsOptions),
     /// Fuzz the workflow engine, guided by coverage; needs a C++ compiler
     ///
@@ -359,7 +359,7 @@ pub(crate) struct GuestsOptions {
 /// Options of `package`.
 #[derive(Debug, Args)]
 pub(crate) struct PackageOptions {
-    /// Output folder [default: target/package]
+    /// Output directory [default: target/package]
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
     /// Suffix for the version: ~TEXT sorts before the release, +TEXT after it

@@ -61,7 +61,7 @@ fn has_complete_build(program: &Path) -> bool {
 
 /// Where cargo puts it: beside this program.
 pub(crate) fn path() -> anyhow::Result<PathBuf> {
-    let ours = env::current_exe().context("could not find the folder of this program")?;
+    let ours = env::current_exe().context("could not find the directory of this program")?;
     Ok(ours.with_file_name("mvm-ci"))
 }
 

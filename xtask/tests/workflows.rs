@@ -351,7 +351,7 @@ fn a_failure_is_shown_at_its_line_and_its_run_folder_kept() {
 
         <pre>mvm-ci test scenarios/fails</pre>
 
-        The run folders are in the artifact `RUNS.tar.gz`.
+        The run directories are in the artifact `RUNS.tar.gz`.
 
         The machines ran with KVM: a probe guest booted in 0.4 s.
     "#]],
@@ -391,7 +391,7 @@ fn an_unknown_end_is_not_a_failure_of_the_test() {
 
         <pre>mvm-ci test scenarios/unknown</pre>
 
-        The run folders are in the artifact `RUNS.tar.gz`.
+        The run directories are in the artifact `RUNS.tar.gz`.
 
         The machines ran with KVM: a probe guest booted in 0.4 s.
     "#]],

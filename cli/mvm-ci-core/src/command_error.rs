@@ -166,7 +166,7 @@ impl From<RunError> for CommandError {
         match error {
             RunError::Seed(_) => Self::new(USAGE, error),
             RunError::Folder(_) => {
-                Self::new(UNKNOWN, error).with_hint("--runs PATH creates run folders elsewhere")
+                Self::new(UNKNOWN, error).with_hint("--runs PATH creates run directories elsewhere")
             }
             RunError::Events { .. } | RunError::Signals(_) => Self::new(UNKNOWN, error),
         }

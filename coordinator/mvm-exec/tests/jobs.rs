@@ -97,7 +97,7 @@ async fn what_cannot_start_says_why() {
         let cases = [
             (
                 Spec::program("no-such-program"),
-                "does not exist in any folder of PATH",
+                "does not exist in any directory of PATH",
             ),
             (
                 Spec::program("/no/such/program"),

@@ -368,7 +368,7 @@ fn validate_cache(name: &str, path: &str) -> Result<(), String> {
     } else if has_parent(path) {
         "must not contain `..`"
     } else if is_reserved || Path::new(WORKSPACE).starts_with(folder) {
-        "would hide the workspace or a system folder"
+        "would hide the workspace or a system directory"
     } else {
         return Ok(());
     };

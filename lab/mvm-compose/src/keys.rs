@@ -54,7 +54,7 @@ const KEYS: &[(&str, Class, &str)] = &[
         "Use an image for linux/amd64 or linux/arm64"), "platform"),
     ("service", RefusedUnless("runc crun", OWN_KERNEL), "runtime"),
     ("service", Refused(NO_DEVICES), "devices gpus"),
-    ("service", Refused("List the named volumes or folders under `volumes` of both services"), "volumes_from"),
+    ("service", Refused("List the named volumes or directories under `volumes` of both services"), "volumes_from"),
     ("service", Refused("Remove it: names resolve through /etc/hosts, to which `extra_hosts` adds"), "dns"),
     ("service", Refused("Define the other container as a service of this project"), "external_links provider models"),
     ("service", Refused("Remove it: the lab assigns hardware addresses"), "mac_address"),
@@ -101,7 +101,7 @@ const KEYS: &[(&str, Class, &str)] = &[
     ("service.volumes.tmpfs", Honoured, "mode size"),
     ("service.volumes.volume", Honoured, "nocopy"),
     ("service.volumes.volume", Ignored, "labels"),
-    ("service.volumes.volume", Refused("Use a volume of its own for this folder"), "subpath"),
+    ("service.volumes.volume", Refused("Use a volume of its own for this directory"), "subpath"),
 
     ("network", Honoured, "external ipam name"),
     ("network", Ignored, "attachable driver_opts internal labels"),
@@ -115,8 +115,8 @@ const KEYS: &[(&str, Class, &str)] = &[
 
     ("volume", Honoured, "driver_opts"),
     ("volume", Ignored, "labels name"),
-    ("volume", RefusedUnless("local", "Remove it: a volume is a folder on the machine's disk"), "driver"),
-    ("volume", Refused("Remove it to start with an empty volume, or bind a folder with the data"), "external"),
+    ("volume", RefusedUnless("local", "Remove it: a volume is a directory on the machine's disk"), "driver"),
+    ("volume", Refused("Remove it to start with an empty volume, or bind a directory with the data"), "external"),
 
     ("secret", Honoured, "environment file"),
     ("secret", Ignored, "labels name"),

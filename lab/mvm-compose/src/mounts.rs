@@ -304,7 +304,7 @@ fn replacement(reader: &mut Reader, definition: &Node) -> Option<MountKind> {
     if reader.text(node, "type").as_deref() != Some("tmpfs") {
         return reader.fail(
             node.problem("`driver_opts` other than those of a tmpfs are not supported")
-                .remedy("Remove them, or bind the folder in the service"),
+                .remedy("Remove them, or bind the directory in the service"),
         );
     }
     let options = reader.text(node, "o").unwrap_or_default();

@@ -135,7 +135,7 @@ impl Lab {
             scratch::folder_in(&environment.cache)
         };
         let scratch = scratch.map_err(|source| LabError::Host {
-            what: "create a temporary folder",
+            what: "create a temporary directory",
             source,
         })?;
         std::fs::create_dir_all(folder.shared()).map_err(|source| LabError::Host {

@@ -19,7 +19,7 @@ pub const POINTER: &str = "control.json";
 
 /// An error from writing to a run folder.
 #[derive(Debug, thiserror::Error)]
-#[error("could not write {} in the run folder: {source}", quoted(.path.display()))]
+#[error("could not write {} in the run directory: {source}", quoted(.path.display()))]
 pub struct RunFolderError {
     /// The file or folder.
     pub path: PathBuf,

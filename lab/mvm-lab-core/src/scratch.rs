@@ -24,7 +24,7 @@ pub(crate) fn folder_in(cache: &Cache) -> io::Result<PathGuard> {
     let running = cache.root().join("running");
     let made = std::fs::create_dir_all(&running).and_then(|()| guarded(&running));
     made.or_else(|error| {
-        tracing::warn!(%error, "the cache is not writable; using the temporary folder");
+        tracing::warn!(%error, "the cache is not writable; using the temporary directory");
         folder()
     })
 }

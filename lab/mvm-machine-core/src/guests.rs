@@ -27,7 +27,7 @@ const PARTS: [&str; 5] = [KERNEL, MODULES, BUSYBOX, TOOLS, BASH];
 /// The environment names a folder that is no kit, or only a part of one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "could not find {part} in {}, which {VARIABLE} names; unpack mvm-ci-guests-VERSION{}.tar.gz and name its folder `guests`",
+    "could not find {part} in {}, which {VARIABLE} names; unpack mvm-ci-guests-VERSION{}.tar.gz and name its directory `guests`",
     folder.display(),
     crate::arch::GUEST.suffix
 )]

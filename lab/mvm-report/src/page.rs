@@ -224,7 +224,7 @@ fn facts(inputs: &Inputs, story: &Story, outcome: &Outcome) -> String {
     fact("Machines", machines(story));
     fact("Host", story.environment.clone());
     fact("mvm-ci", story.lab_version.clone());
-    fact("Run folder", Some(inputs.name.clone()));
+    fact("Run directory", Some(inputs.name.clone()));
     format!("<dl>{facts}</dl>\n")
 }
 

@@ -125,7 +125,7 @@ impl Workload {
         }
         let advice = match self.folder {
             Folder::Relative(_) => "",
-            Folder::Name(_) => ", with the run folder's path in place of its name",
+            Folder::Name(_) => ", with the run directory's path in place of its name",
         };
         let _ = writeln!(
             html,

@@ -23,7 +23,7 @@ pub enum ScriptError {
     Topology(#[from] FileError),
     /// There is no script beside the topology.
     #[error(
-        "could not find the script {path}: a test folder must have {TOPOLOGY_FILE} and {SCRIPT_FILE}, and \
+        "could not find the script {path}: a test directory must have {TOPOLOGY_FILE} and {SCRIPT_FILE}, and \
          NAME.toml must have NAME.py beside it", path = mvm_text::quoted(path.display()))]
     NoScript {
         /// The expected path of the script.

@@ -352,7 +352,7 @@ struct ImageTable {
 #[serde(deny_unknown_fields, default)]
 #[serde(expecting = "a table such as { path = \"test.py\" }")]
 pub(crate) struct ScriptTable {
-    /// The script's path, relative to this file. Default: test.py in a test folder, NAME.py beside NAME.toml.
+    /// The script's path, relative to this file. Default: test.py in a test directory, NAME.py beside NAME.toml.
     path: Option<PathBuf>,
     /// The time limit for the whole script, such as "10m". Default: 1h.
     #[serde(deserialize_with = "duration_or_none")]

@@ -17,7 +17,7 @@ pub(crate) fn refuse(path: &Path) -> Result<(), FileError> {
         };
         if is_manifest(&path) == Some(true) {
             let problem = "Kubernetes is not supported (manifests, Helm charts, kustomizations); \
-                           name a compose file, or a folder with one or with a topology.toml";
+                           name a compose file, or a directory with one or with a topology.toml";
             return Err(FileError::Form {
                 place: FilePlace::whole(&path),
                 problem: problem.to_owned(),

@@ -41,7 +41,7 @@ pub(crate) enum PreflightError {
     #[error(transparent)]
     Start(#[from] StartError),
     #[error(
-        "{0}\nthe client had not read a request yet; run its command in the topology's folder, and check that it reads standard input"
+        "{0}\nthe client had not read a request yet; run its command in the topology's directory, and check that it reads standard input"
     )]
     Ended(ProcessExit),
     #[error("the client wrote {} to standard output, which is only for responses; write logs to standard error, and print no prompts", quoted(.0))]

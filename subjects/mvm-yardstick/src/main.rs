@@ -35,7 +35,7 @@ use crate::raft::Settings;
 const SNAPSHOT_BYTES: usize = 256 << 10;
 
 const USAGE: &str = "usage:
-  mvm-yardstick serve FOLDER ADDRESS MEMBER... [--leader-timeout SECONDS] [--version 1|2] [--bug NAME]
+  mvm-yardstick serve DIR ADDRESS MEMBER... [--leader-timeout SECONDS] [--version 1|2] [--bug NAME]
       run the server at ADDRESS, which is one of the members
   mvm-yardstick member SERVER add SLOT | promote ID | remove ID
       change the members; SLOT counts serve's members from 0, and is also a founder's ID

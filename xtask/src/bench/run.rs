@@ -38,7 +38,7 @@ pub(super) fn empty_folder(bench: &str, name: &str) -> anyhow::Result<PathBuf> {
     };
     removed
         .and_then(|()| fs::create_dir_all(&folder))
-        .with_context(|| format!("could not create the empty folder {}", folder.display()))?;
+        .with_context(|| format!("could not create the empty directory {}", folder.display()))?;
     Ok(folder)
 }
 

@@ -149,7 +149,8 @@ impl Making {
     /// Makes one after the other; returns the names of the files.
     async fn all(&self, runner: &mut Runner, container: bool) -> anyhow::Result<Vec<String>> {
         if self.work.exists() {
-            fs::remove_dir_all(&self.work).context("could not empty the folder for packaging")?;
+            fs::remove_dir_all(&self.work)
+                .context("could not empty the directory for packaging")?;
         }
         for folder in [&self.work, &self.out] {
             fs::create_dir_all(folder)

@@ -49,7 +49,7 @@ fn main() {
     if whole && folder.is_dir() {
         recorded(&folder)
     } else {
-        eprintln!("recorded histories are left out; SHARED_HISTORIES names their folder")
+        eprintln!("recorded histories are left out; SHARED_HISTORIES names their directory")
     }
     let count = if whole { 100_000 } else { 1000 };
     let text = transactions(count);

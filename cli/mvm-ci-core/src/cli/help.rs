@@ -7,7 +7,7 @@ use clap::{
 
 use super::{Cli, groups::with_grouped_help};
 
-/// The commands whose help exceeds a screen, each with the flags that `-h` keeps besides global ones.
+/// The commands whose help exceeds a screen, with the flags that `-h` keeps besides global ones.
 const SHORTENED: [(&str, &str); 9] = [
     ("mvm-ci", ""),
     (

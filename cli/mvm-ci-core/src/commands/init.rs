@@ -21,7 +21,7 @@ use crate::{
 /// The template was not written.
 #[derive(Debug, thiserror::Error)]
 enum InitError {
-    #[error("{} already exists, so nothing was written; name another folder", quoted(.0.display()))]
+    #[error("{} already exists, so nothing was written; name another directory", quoted(.0.display()))]
     Exists(PathBuf),
     #[error("could not create {}", quoted(.0.display()))]
     Write(PathBuf, #[source] io::Error),

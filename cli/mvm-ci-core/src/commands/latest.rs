@@ -27,7 +27,7 @@ const SHARD_DEPTH_MAX: usize = 3;
 
 /// No failed run was found.
 #[derive(Debug, thiserror::Error)]
-#[error("could not find a failed run in {} that this command can use; name a run folder", quoted(.0.display()))]
+#[error("could not find a failed run in {} that this command can use; name a run directory", quoted(.0.display()))]
 struct NoRun(PathBuf);
 
 exit_code!(USAGE for NoRun);

@@ -36,7 +36,7 @@ exit_code!(NOT_RUN for OneShotError);
 
 pub(super) async fn run(arguments: OneShotArgs) -> CommandResult<ExitCode> {
     let topology = Topology::new(vec![machine(&arguments).map_err(|error| {
-        OneShotError(format!("could not use the current folder: {error}"))
+        OneShotError(format!("could not use the current directory: {error}"))
     })?]);
     topology.members()?;
     let code = Arc::new(OnceLock::new());
@@ -48,8 +48,9 @@ pub(super) async fn run(arguments: OneShotArgs) -> CommandResult<ExitCode> {
         prepare: None,
         run: Box::new(move |run| Box::pin(run_attached(run, Arc::clone(&ended)))),
     };
-    let runs = scratch::folder()
-        .map_err(|error| OneShotError(format!("could not create a temporary folder: {error}")))?;
+    let runs = scratch::folder().map_err(|error| {
+        OneShotError(format!("could not create a temporary directory: {error}"))
+    })?;
     let mut options = RunOptions::new(
         runs.path().to_owned(),
         std::env::args_os().map(|word| word.to_string_lossy().into_owned()),

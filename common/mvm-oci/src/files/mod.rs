@@ -84,7 +84,7 @@ impl Files {
             true => Ok(Self::Layout(path.to_owned())),
             false => Err(Cause::invalid(
                 "the layout",
-                "it is not a folder; for a file, write archive:FILE",
+                "it is not a directory; for a file, write archive:FILE",
             )),
         }
     }
@@ -98,7 +98,7 @@ impl Files {
         if path.is_dir() {
             return Err(Cause::invalid(
                 ARCHIVE,
-                "it is a folder; for a layout, write oci:DIR",
+                "it is a directory; for a layout, write oci:DIR",
             ));
         }
         let data = open(path).map_err(|error| Cause::read(path, error))?;

@@ -154,7 +154,7 @@ fn find_program(
         .find(|file| std::fs::metadata(file).is_ok_and(|metadata| is_program(&metadata)))
         .ok_or_else(|| {
             format!(
-                "the program `{shown}` does not exist in any folder of PATH ({})",
+                "the program `{shown}` does not exist in any directory of PATH ({})",
                 path.display()
             )
         })

@@ -251,7 +251,7 @@ impl Upload {
             progress.folders += 1;
             if progress.folders > ENTRIES_MAX {
                 return Err(UploadError::TooLarge(format!(
-                    "the artifacts exceed {ENTRIES_MAX} folders"
+                    "the artifacts exceed {ENTRIES_MAX} directories"
                 )));
             }
             fs::create_dir(folder)?;

@@ -17,7 +17,7 @@ use crate::repository::{NO_COMMIT, Repository};
 
 const JOBS: &str = r#"job = [
     { name = "test", image = "a", command = "true", secrets.KEY = FILE },
-    { name = "review", image = "a", command = "true", branches = [], pull_requests = ["develop"] },
+    { name = "review", image = "a", command = "true", branches = [], forks = false, pull_requests = ["develop"] },
     { name = "deploy", image = "a", command = ["true"], branches = ["main", "pull/*"], tags = ["v*"] },
 ]"#;
 

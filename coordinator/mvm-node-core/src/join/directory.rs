@@ -218,7 +218,8 @@ impl Directory {
         if !is_known && has_entries(&path.join(LOGS[0]))? {
             return Err(DirectoryError::Unreadable {
                 path: path.join(FILE),
-                detail: "the file is missing; it identifies the owner of the folder `store`".into(),
+                detail: "the file is missing; it identifies the owner of the directory `store`"
+                    .into(),
             });
         }
         let mut has_lost_store = false;

@@ -167,7 +167,7 @@ fn describe(member: Option<&Member>, newest: Option<&Member>) -> String {
         Data::Intact if newest.is_some_and(is_no_voter) => "has a data directory that was replaced",
         Data::Intact => "is intact",
         Data::Missing => "has an empty data directory",
-        Data::StoreMissing => "has lost its folder `store`",
+        Data::StoreMissing => "has lost its directory `store`",
         Data::Checking => "is checking its damaged store",
         Data::SetAside => "has set its damaged store aside",
         Data::DatabaseDamaged => "has a damaged database",

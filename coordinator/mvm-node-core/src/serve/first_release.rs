@@ -20,7 +20,7 @@ const FILES: [&str; 6] = [
     "logs",
 ];
 
-const HAS_RUN_AGAIN: &str = "the first release has run here after the upgrade, so its files and the folder `store` may each have \
+const HAS_RUN_AGAIN: &str = "the first release has run here after the upgrade, so its files and the directory `store` may each have \
     jobs that the other lacks; nothing was changed; to continue with the jobs of the first release, move `store` away on all \
     nodes, and to continue with the others, move `logs` away (docs/operations.md)";
 

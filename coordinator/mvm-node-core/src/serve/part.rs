@@ -37,7 +37,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A node that takes longer to become a voter reports why.
 const JOIN_REPORT_AFTER: Duration = Duration::from_secs(3);
 
-const FOREIGN_STORE: &str = "the folder `store` belongs to another data directory than node.json does; replace the wrong one of the two, \
+const FOREIGN_STORE: &str = "the directory `store` belongs to another data directory than node.json does; replace the wrong one of the two, \
     or move `store` away, so that the node gets its data from the others; to continue with the jobs in this `store`, restore it \
     (\"A majority is damaged\" in docs/operations.md)";
 
@@ -104,7 +104,8 @@ async fn participate(
     }
     let is_alone = || store.others().is_empty();
     if is_alone() && directory.has_lost_store() {
-        let detail = "the folder `store` is missing (to start without any jobs, remove node.json)";
+        let detail =
+            "the directory `store` is missing (to start without any jobs, remove node.json)";
         return Err(lost_alone(config, detail));
     }
     check_set_aside(config, store, directory).await?;

@@ -209,7 +209,7 @@ fn nodes_whose_stores_are_gone_found_nothing_and_continue_when_they_are_back() {
         fs::rename(store(&cluster, node), away(&cluster, node)).unwrap();
         cluster.start(node);
     }
-    wait_not_ready(&cluster, 1, "node 3 has lost its folder `store`");
+    wait_not_ready(&cluster, 1, "node 3 has lost its directory `store`");
     (1..=3).for_each(|node| cluster.kill(node));
     for node in 1..=3 {
         fs::rename(away(&cluster, node), store(&cluster, node)).unwrap();

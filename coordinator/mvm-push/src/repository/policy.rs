@@ -191,7 +191,7 @@ impl Policy {
         }
         let own = BTreeSet::from_iter(self.untrusted_pools(true));
         for pool in own.intersection(&self.untrusted) {
-            found.insert(format!("workers with the labels {} run untrusted jobs, so other jobs need a worker without them", listed(&pool.labels)));
+            found.insert(format!("workers with the labels {} run untrusted jobs, so other jobs need a worker without them (`required_labels` and `fork_labels` decide this)", listed(&pool.labels)));
         }
         for (reference, pool) in self.pools() {
             found.extend(self.check_pool(&pool, &reference).err());

@@ -81,8 +81,8 @@ fn without_a_name_the_first_lines_say_what_runs_and_how_to_run_the_users_test() 
         ("redis/topology.toml", "./redis"),
         ("scenarios/web/docker-compose.yml", "./scenarios/web"),
         ("Ada's test/topology.toml", r"'./Ada'\''s test'"),
-        (".hidden/topology.toml", "FOLDER"),
-        ("Cargo.toml", "FOLDER"),
+        (".hidden/topology.toml", "DIR"),
+        ("Cargo.toml", "DIR"),
     ] {
         // The report cannot be written, which ends the command before any machine boots.
         let mut case = Case::new(&["test", "--json", "--junit", "/dev/null/junit.xml"]);
@@ -229,8 +229,10 @@ fn a_home_without_room_for_the_cache_is_told_the_variable() {
         let case = Case::new(&[command]);
         fs::write(case.path().join("home"), "not a folder").unwrap();
         let cache = case.path().join("home/cache").display().to_string();
-        case.env("MVM_CI_CACHE", &cache)
-            .check(UNFIT, &["is not a folder", "set MVM_CI_CACHE to a folder"]);
+        case.env("MVM_CI_CACHE", &cache).check(
+            UNFIT,
+            &["is not a directory", "set MVM_CI_CACHE to a directory"],
+        );
     }
     let case = Case::new(&["image", "list"]);
     case.env("HOME", "")

@@ -65,7 +65,7 @@ fn main() -> ExitCode {
     }
     if switches::vde_switch().is_none() {
         eprintln!(
-            "error: could not measure: the peer, vde_switch, is in no folder of PATH\n\
+            "error: could not measure: the peer, vde_switch, is in no directory of PATH\n\
              hint: as root: apt-get install --no-install-recommends vde2"
         );
         return ExitCode::FAILURE;

@@ -419,7 +419,7 @@ impl Lab {
         for _ in 0..count {
             let folder = self.common.folder.for_fork(name);
             let folder = folder.map_err(|error| CheckpointError::Io {
-                what: "create the folder",
+                what: "create the directory",
                 path: error.path,
                 source: error.source,
             })?;

@@ -191,7 +191,7 @@ pub fn uncacheable_reason(run: &Run) -> Option<&'static str> {
     } else if run.properties().violation().is_some() {
         Some("a property is violated")
     } else if shared.is_ok_and(|mut entries| entries.next().is_some()) {
-        Some("the shared folder is in use")
+        Some("the shared directory is in use")
     } else if run.control.as_ref().is_some_and(|it| it.was_attached()) {
         Some("a terminal was attached to a machine")
     } else {

@@ -60,11 +60,11 @@ impl Control {
     ) -> Result<Control, ControlError> {
         let trouble = |what| move |source| ControlError { what, source };
         let private = scratch::folder_with_short_path(SOCKET_PATH_BYTES_MAX - 1 - SOCKET.len())
-            .map_err(trouble("create a folder for the control socket"))?;
+            .map_err(trouble("create a directory for the control socket"))?;
         let socket = private.path().join(SOCKET);
         let listener = UnixListener::bind(&socket).map_err(trouble("open the control socket"))?;
         let pointer = write_pointer(&socket, &folder.control()).map_err(trouble(
-            "write the path of the control socket to the run folder",
+            "write the path of the control socket to the run directory",
         ))?;
         let was_attached = Arc::default();
         let machines = Arc::new(MachineRegistry {

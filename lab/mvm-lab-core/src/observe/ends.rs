@@ -128,6 +128,10 @@ impl WatchedMachine {
             (_, Cause::UncaughtException) if !is_expected && !misses_peer => {
                 (IncidentKind::Crash, Some("after an uncaught exception"))
             }
+            (_, Cause::Panic | Cause::UncaughtException) if misses_peer => (
+                IncidentKind::Exit,
+                Some("after an error that looks like a failed start (`deny.exit` overrides this)"),
+            ),
             (_, Cause::Error | Cause::Panic | Cause::UncaughtException) => {
                 (IncidentKind::Exit, None)
             }

@@ -165,7 +165,7 @@ impl ReplayTracker {
         let words = setup.command.iter().map(String::as_bytes);
         let paths = words.chain([setup.directory.as_os_str().as_encoded_bytes()]);
         let hash = paths.fold(ContentKey::of("paths"), |key, word| key.bytes(word));
-        let name = "the path of the client or of its folder".to_owned();
+        let name = "the path of the client or of its directory".to_owned();
         self.note(name, &hash.finish());
         self.state.lock().record.client_setup = Some(setup.clone());
     }

@@ -367,7 +367,7 @@ print(one.succeed("cat /tmp/copied"))
 fn a_script_that_always_differs_stops_paying_for_checkpoints() {
     let script = "one.succeed(f'true {driver.out_dir}')\nworkload.run()";
     let test = Test::new("formed-differs", script);
-    let why = "the script's preparation differs from run to run, for example by random values, times or paths of the run folder";
+    let why = "the script's preparation differs from run to run, for example by random values, times or paths of the run directory";
     for expected in ["kept", "differs, kept", &format!("differs, {why}"), why] {
         assert_eq!(test.run_script("").summary(), expected);
     }
@@ -396,7 +396,7 @@ fn a_preparation_that_no_checkpoint_holds_is_not_cached() {
         ("one.connect(); one.crash()", "the script injects a fault"),
         (
             "one.succeed('touch /tmp/shared/file')",
-            "the shared folder is in use",
+            "the shared directory is in use",
         ),
     ] {
         test.write("step.py", &format!("CODE = \"{code}\""));

@@ -190,7 +190,7 @@ fn open_folder() -> Result<PathGuard, DebianError> {
     let made = tempfile::Builder::new()
         .prefix(&format!("mvm-ci-{}-debian-", std::process::id()))
         .tempdir_in(&place)
-        .naming("create a folder in", &place)?;
+        .naming("create a directory in", &place)?;
     let opened = fs::set_permissions(made.path(), Permissions::from_mode(0o755));
     opened.naming("set the mode of", made.path())?;
     Ok(Keeper::get()?.guard_path(&made.keep())?)

@@ -394,7 +394,7 @@ fn folder(requirement: Requirement, path: &Path, wanted: u64, without: String) -
             "TMPDIR"
         };
         Remedy::advice(format!(
-            "set {variable} to a folder that you can write to and that has {} MiB free",
+            "set {variable} to a directory that you can write to and that has {} MiB free",
             wanted >> 20
         ))
     });
@@ -417,7 +417,7 @@ fn folder_state(path: &Path, wanted: u64) -> (State, String) {
     if !existing.is_dir() {
         return (
             State::Unfit,
-            format!("{shown}: {} is not a folder", existing.display()),
+            format!("{shown}: {} is not a directory", existing.display()),
         );
     }
     if let Err(error) = rustix::fs::access(existing, Access::WRITE_OK | Access::EXEC_OK) {

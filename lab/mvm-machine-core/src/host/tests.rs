@@ -318,7 +318,7 @@ fn scarce_memory_is_advice_and_a_bad_folder_blocks() {
         &host,
         Requirement::CacheFolder,
         State::Unfit,
-        "is not a folder",
+        "is not a directory",
     );
     assert!(finding(&host.survey(), Requirement::CacheFolder).blocks());
 }

@@ -97,7 +97,7 @@ impl Cable {
 #[derive(Debug, thiserror::Error)]
 pub enum PoolError {
     /// The folder could not be made.
-    #[error("could not create a folder for the warm pool in {place}: {source}", place = mvm_text::quoted(place.display()))]
+    #[error("could not create a directory for the warm pool in {place}: {source}", place = mvm_text::quoted(place.display()))]
     Folder {
         /// Where.
         place: PathBuf,

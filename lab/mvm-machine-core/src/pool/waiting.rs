@@ -40,7 +40,7 @@ pub(super) struct Place {
 /// A machine for the pool could not be made.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MakeError {
-    #[error("could not create the machine's folder: {0}")]
+    #[error("could not create the machine's directory: {0}")]
     Folder(#[source] io::Error),
     #[error("could not connect the machine's network interfaces: {0}")]
     Cable(#[source] io::Error),

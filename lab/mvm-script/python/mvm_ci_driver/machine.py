@@ -87,7 +87,7 @@ class Machine:
 
     @property
     def state_dir(self) -> Path:
-        """This machine's folder on the host, created on first use."""
+        """This machine's directory on the host, created on first use."""
         folder = self.tmp_dir / f"vm-state-{self.name}"
         folder.mkdir(mode=0o700, exist_ok=True)
         return folder
@@ -292,7 +292,7 @@ class Machine:
     # Stored data
 
     def corrupt_files(self, path: Union[str, Path], bits: int = 1, bytes: Optional[Tuple[int, int]] = None) -> List[str]:
-        """Flips `bits` bits in each file that matches a path, folder or pattern, and returns these files. The bits lie
+        """Flips `bits` bits in each file that matches a path, directory or pattern, and returns these files. The bits lie
         within `bytes=(start, end)`, or else anywhere up to a file's last byte that is not zero. If the machine is off, that
         happens during its next start."""
         return self._inject("corrupt_files", path=str(path), bits=bits, bytes=bytes).files
@@ -413,14 +413,14 @@ class Machine:
     # Files
 
     def copy_from_host(self, source: Union[str, Path], target: Union[str, Path]) -> None:
-        """Copies a file or a folder from the host to the guest."""
+        """Copies a file or a directory from the host to the guest."""
         self._ask("copy_from_host", source=str(Path(source).absolute()), target=str(target))
 
     def copy_from_host_via_shell(self, source: Union[str, Path], target: Union[str, Path]) -> None:
         self.copy_from_host(source, target)
 
     def copy_from_machine(self, source: Union[str, Path], target_dir: Union[str, Path] = "") -> None:
-        """Copies a file or a folder from the guest to a host folder, absolute or relative to the run folder."""
+        """Copies a file or a directory from the guest to a host directory, absolute or relative to the run directory."""
         self._ask("copy_from_machine", source=str(source), target=str(target_dir))
 
     def copy_from_vm(self, source: Union[str, Path], target_dir: Union[str, Path] = "") -> None:

@@ -203,7 +203,7 @@ class Network:
         return dict(self._ask("status"))
 
     def capture(self, filename: str = "network.pcapng") -> None:
-        """Records all frames from now on, including dropped ones and the cause, to a file in the run folder."""
+        """Records all frames from now on, including dropped ones and the cause, to a file in the run directory."""
         self._ask("capture", file=filename)
 
     def stop_capture(self, filename: str = "network.pcapng") -> None:

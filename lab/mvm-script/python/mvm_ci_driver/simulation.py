@@ -76,7 +76,7 @@ class SteppedEngine(Engine):
             self._turn(end)
 
     def watch_modules(self, script: str) -> None:
-        """Makes the modules that are imported from the script's folder from now on inputs of the
+        """Makes the modules that are imported from the script's directory from now on inputs of the
         run.
         """
         self._folder, self._modules = Path(script).absolute().parent.resolve(), frozenset(sys.modules)

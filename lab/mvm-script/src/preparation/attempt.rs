@@ -28,7 +28,7 @@ use crate::{
     wire::{PreparationMode, RequestResult, ScriptRequest},
 };
 
-const DIFFERS: &str = "the script's preparation differs from run to run, for example by random values, times or paths of the run folder";
+const DIFFERS: &str = "the script's preparation differs from run to run, for example by random values, times or paths of the run directory";
 
 /// One start of a script whose preparation may be cached.
 pub(crate) struct ScriptAttempt<'p> {

@@ -38,7 +38,7 @@ impl Recording {
         self.check_idle()?;
         self.record.exchanges.push(Exchange {
             request: request
-                .ok_or("the script copies something that is not a readable file or folder")?,
+                .ok_or("the script copies something that is not a readable file or directory")?,
             response: None,
         });
         Ok(())

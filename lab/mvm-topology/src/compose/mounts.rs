@@ -58,7 +58,7 @@ pub(super) fn check(project: &Project, warnings: &mut Vec<Problem>) -> Result<()
                 .place
                 .problem(format_args!("could not mount {name}: {why}"));
             problems.push(problem.remedy(
-                "A machine gets a copy of a file or folder; correct the path, or remove the mount",
+                "A machine gets a copy of a file or directory; correct the path, or remove the mount",
             ));
         } else if !source.exists() && missing.insert(source) {
             // Data folders are often missing at first. A missing file is a mistake, unless a
@@ -70,7 +70,7 @@ pub(super) fn check(project: &Project, warnings: &mut Vec<Problem>) -> Result<()
             });
             if !is_written {
                 warnings.push(mount.place.problem(format_args!(
-                    "{name} does not exist, so an empty folder is mounted"
+                    "{name} does not exist, so an empty directory is mounted"
                 )));
             }
         }

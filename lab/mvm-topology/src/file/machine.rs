@@ -76,7 +76,7 @@ pub(super) struct MachineTable {
     units: BTreeMap<String, UnitTable>,
     /// Units of packages that do not start with the machine.
     disabled_units: Vec<String>,
-    /// Users to create, each with a home folder and a shell.
+    /// Users to create, each with a home directory and a shell.
     users: Vec<String>,
     /// Environment variables for commands and services.
     environment: BTreeMap<String, String>,
@@ -213,7 +213,7 @@ pub(super) struct ValidFile {
 pub(super) struct FileTable {
     /// The content.
     text: Option<String>,
-    /// A file on the host, relative to the topology's folder.
+    /// A file on the host, relative to the topology's directory.
     host: Option<PathBuf>,
     /// Permission bits in octal. Default: 0644.
     #[serde(default, deserialize_with = "mode")]

@@ -179,7 +179,7 @@ pub(crate) struct WorkloadTable {
     command: Vec<CommandTable>,
     /// A client that comes with mvm-ci: etcd, redis, postgres, mysql or queue.
     client: Option<String>,
-    /// A client of your own: a program and its arguments, started in the folder of this file.
+    /// A client of your own: a program and its arguments, started in the directory of this file.
     #[serde(default, deserialize_with = "super::command::read_split")]
     #[schemars(extend("type" = ["array", "string"]))]
     program: Vec<String>,

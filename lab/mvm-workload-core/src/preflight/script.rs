@@ -27,13 +27,15 @@ pub(crate) struct ScriptError {
 
 #[derive(Debug, thiserror::Error)]
 enum Mistake {
-    #[error("was not found at {}; a relative path starts at the topology's folder", quoted(.0.display()))]
+    #[error("was not found at {}; a relative path starts at the topology's directory", quoted(.0.display()))]
     Missing(PathBuf),
     #[error("was not found in PATH; install it on the host, or give its path")]
     NotInPath,
-    #[error("was not found in PATH; for the file in the topology's folder, put ./ before its name")]
+    #[error(
+        "was not found in PATH; for the file in the topology's directory, put ./ before its name"
+    )]
     OnlyInFolder,
-    #[error("is a folder; name the program in it")]
+    #[error("is a directory; name the program in it")]
     Folder,
     #[error("is not executable; run chmod +x on it, or put its interpreter first in the command")]
     NotExecutable,

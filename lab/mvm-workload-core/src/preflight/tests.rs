@@ -34,7 +34,7 @@ async fn mistakes_in_the_file_are_named() {
         ("./other", "", "755", "\"./other\" was not found at"),
         ("no-such-client", "", "755", "not found in PATH; install"),
         ("my-client", "", "755", "put ./ before"),
-        ("./", "", "755", "is a folder"),
+        ("./", "", "755", "is a directory"),
         ("./my-client", "#!/bin/sh\n", "644", "chmod +x"),
         ("./my-client", "#!/bin/sh\r\n", "755", "CRLF"),
         ("./my-client", "#!/usr/bin/env sh\r\n", "755", "CRLF"),

@@ -476,7 +476,7 @@ impl<'a> FaultPhase<'a> {
                 }
                 if let Some(limit) = state.throttle.lowest {
                     let text = format!(
-                        "latency neared the timeout, so concurrency fell to {limit} for each server"
+                        "latency neared the timeout, so concurrency fell to {limit} for each server (`clients` sets where it starts)"
                     );
                     self.run.note(text.clone());
                     self.gaps

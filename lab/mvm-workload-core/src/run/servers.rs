@@ -126,7 +126,9 @@ pub(super) async fn find(run: &Run, spec: &ClientSpec, stage: ClusterStage) -> O
     let found = spec.with_servers(servers).and_then(ClientSpec::new)?;
     if stage == ClusterStage::Formed {
         let others = listed(left_out(spec, &found));
-        let text = format!("clients did not use {others}, where nothing listened on port {port}");
+        let text = format!(
+            "clients did not use {others}, where nothing listened on port {port} (`servers` overrides this)"
+        );
         run.report(Evidence::new(Code::PartialCoverage, text).about("servers"));
     }
     Ok(found)

@@ -29,7 +29,7 @@ pub(super) async fn hint(run: &Run, port: u16, faults: &[PlannedFault]) -> Optio
     (stores_nothing && !names.is_empty()).then(|| {
         format!(
             "the data may have been on no disk: {} restarted, and none of the files that the \
-             server has open is on a disk; keep the data in /data, or in another folder on a disk",
+             server has open is on a disk; keep the data in /data, or in another directory on a disk",
             listed(names)
         )
     })

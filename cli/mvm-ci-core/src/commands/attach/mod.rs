@@ -27,7 +27,7 @@ pub(super) enum AttachError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// No run was named, and no lab is running.
-    #[error("{0}; start one with `mvm-ci up`, or name its run folder with --run")]
+    #[error("{0}; start one with `mvm-ci up`, or name its run directory with --run")]
     NoLab(ClientError),
     /// The machine or its lab went away.
     #[error("could not continue: {0}")]

@@ -46,7 +46,7 @@ pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, InputError> {
         }
         let none = || {
             io::Error::other(format!(
-                "neither the folder nor its subfolders contain one of {}",
+                "neither the directory nor its subdirectories contain one of {}",
                 listed(NAMES)
             ))
         };

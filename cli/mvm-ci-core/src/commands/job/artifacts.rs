@@ -77,7 +77,7 @@ async fn save(download: Download, folder: &Path, path: &Path) -> CommandResult<(
         .components()
         .all(|part| matches!(part, Component::Normal(_)))
     {
-        return Err(CommandError::failed("the path leaves the folder"));
+        return Err(CommandError::failed("the path leaves the directory"));
     }
     let target = folder.join(path);
     fs::create_dir_all(target.with_file_name(""))?;

@@ -13,7 +13,7 @@ const DEPTH: usize = 2;
 /// Prints to standard error that the built-in scenarios will run, and how to run the user's test.
 pub(super) fn announce() {
     let own = (0..=DEPTH).find_map(|depth| find_test(Path::new("."), depth));
-    let own = own.map_or_else(|| "FOLDER".to_owned(), |path| shell_word(&path));
+    let own = own.map_or_else(|| "DIR".to_owned(), |path| shell_word(&path));
     // Standard error may be closed.
     let _ = output::print_notice(
         "no test is named, so this runs the built-in scenarios, which test mvm-ci itself",

@@ -193,12 +193,12 @@ fn mount_one(planned: &Mount) -> io::Result<()> {
     ) {
         (true, Ok(false)) => {
             return Err(io::Error::other(
-                "its source is a folder, and the image has a file there",
+                "its source is a directory, and the image has a file there",
             ));
         }
         (false, Ok(true)) => {
             return Err(io::Error::other(
-                "its source is a file, and the image has a folder there",
+                "its source is a file, and the image has a directory there",
             ));
         }
         (_, Ok(_)) => {}

@@ -373,7 +373,9 @@ impl Machine {
             }
             Some(how) if !self.has_service_succeeded(Container::SERVICE).await => how,
             Some(_) if may => return Ok(true),
-            Some(how) => format!("{how}, but a server must stay in the foreground"),
+            Some(how) => format!(
+                "{how}, but a server must stay in the foreground (`one_shot` overrides this)"
+            ),
         };
         let error = MachineError::Command {
             machine: self.name().to_owned(),
@@ -394,7 +396,7 @@ impl Machine {
         let machine = self.name().to_owned();
         let mut error = self.container_error(MachineError::Wait { machine, source });
         if watch.was_mostly_busy() {
-            let why = "machines were busy for most of that time, so it may only be slow";
+            let why = "machines were busy for most of that time, so it may only be slow (a health check's `start_period` allows more time)";
             error
                 .doubts
                 .push(Evidence::new(Code::MachineBusy, why).on(self.name()));

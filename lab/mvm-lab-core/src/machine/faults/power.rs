@@ -258,7 +258,7 @@ fn cut(subjects: &[PowerLossTarget<'_>], writes: PowerLoss) -> Result<Vec<Losses
     if let Some((machine, _)) = cuts.first()
         && let Err(error) = append_records(&cuts)
     {
-        let text = format!("could not record a power loss in the run folder: {error}");
+        let text = format!("could not record a power loss in the run directory: {error}");
         machine.common.recorder.record(Event::Warning { text });
     }
     Ok(all)
