@@ -88,26 +88,40 @@ fn help_tells_every_flag() {
               logs       Prints a job's stdout and stderr
               cancel     Cancels a job; if it is running, its worker stops it
               retry      Retries a job that failed, is dead, or was cancelled because another one failed
-              rerun      Runs a job that has ended again, as a new job, and prints its id
+              rerun      Runs a job that has ended again, or starts a manual one, and prints the new job's id
+                         [alias: start]
               release    Lets a held deployment start, or frees the target of one whose outcome is unknown
               wait       Waits until jobs have ended
               artifacts  Lists or downloads the files that a job has kept
               delete     Deletes a job that has ended, with its output and artifacts; backups keep their copies
               check      Checks a repository's job file, and lists the jobs of a push; needs no node
-              run        Runs one job of a job file in a VM on this host; needs no node
+              run        Runs one job of a job file in a machine on this host; needs no node
               help       Print this message or the help of the given subcommand(s)
 
             Options:
-              -h, --help  Print help
+              -h, --help
+                      Print help (see a summary with '-h')
 
             Nodes:
-                  --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
-                                        one [env: MVM_CI_SERVER] [default: http://127.0.0.1:3020]
-                  --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
-                  --ca <FILE>           Additional CA certificates (PEM) to trust for https and for a ticket's
-                                        relay
-                  --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
-                  --json                Writes JSON to standard output
+                  --server <URL>
+                      URL of a node, or a ticket; with several nodes, fails over to the next one
+          
+                      [env: MVM_CI_SERVER]
+                      [default: http://127.0.0.1:3020]
+
+                  --token-file <FILE>
+                      File with the access token [default: the variable MVM_CI_TOKEN, if set]
+
+                  --ca <FILE>
+                      Additional CA certificates (PEM) to trust for https and for a ticket's relay
+
+                  --timeout <DURATION>
+                      Time limit for finding a node that accepts the request
+          
+                      [default: 30s]
+
+                  --json
+                      Writes JSON to standard output
 
             Exit codes:
                 0  done; every awaited job completed; the cluster is healthy
@@ -117,6 +131,11 @@ fn help_tells_every_flag() {
                 4  unreachable: no node accepted the request in time; nothing was changed
                 5  refused: a node understood the request and rejected it
               130  interrupted: the command stopped waiting; the job continues
+
+            Examples:
+              mvm-ci job submit --follow -- uname -a
+              mvm-ci job list --state failed --since 1d
+              mvm-ci job logs --follow ID
             exit 0
         "#]],
     );
@@ -130,58 +149,138 @@ fn help_tells_every_flag() {
                    mvm-ci job submit [OPTIONS] --kind KIND [--payload JSON]
 
             Arguments:
-              [COMMAND]...  Command to run on a node
+              [COMMAND]...
+                      Command that a worker runs
 
             Options:
-                  --kind <KIND>              Job kind, which selects the workers that can run it
-                  --payload <JSON|@FILE|->   Payload for the worker [default: null]
-                  --script <TEXT|@FILE|->    Script to run with /bin/sh, or with the interpreter in its #! line
-                  --env <NAME=VALUE>         Environment variable for the command or script
-                  --memory-limit <BYTES>     Memory limit for the command or script: 512M, 2G
-                  --label <LABEL>            Label that the worker must offer
-                  --priority <PRIORITY>      Priority; higher runs first [default: 0]
-                  --attempts <NUMBER>        Maximum attempts; a failure or a timeout uses one [default: 1]
-                  --time-limit <DURATION>    Time limit for each attempt: 90s, 10m, 1h 30m
-                  --concurrency <KEY=LIMIT>  Runs at most LIMIT jobs with this key at once
-                  --run-after <WHEN>         Earliest start: 10m from now, or 2027-01-31T08:00:00Z
-                  --after <ID>...            Jobs that must complete first
-                  --idempotency-key <KEY>    Deduplication key: submitting the same key again changes nothing
-                  --wait                     Waits until the job has ended; the exit code shows the result
-                  --follow                   Streams the job's output until it has ended; the exit code shows
-                                             the result
-              -h, --help                     Print help
+                  --kind <KIND>
+                      Job kind, which selects the workers that can run it
+
+                  --payload <JSON|@FILE|->
+                      Payload for the worker
+          
+                      [default: null]
+
+                  --script <TEXT|@FILE|->
+                      Script to run with /bin/sh, or with the interpreter in its #! line
+
+                  --env <NAME=VALUE>
+                      Environment variable for the command or script
+
+                  --memory-limit <BYTES>
+                      Memory limit for the command or script: 512M, 2G
+
+                  --label <LABEL>
+                      Label that the worker must offer
+
+                  --priority <PRIORITY>
+                      Priority; higher runs first
+          
+                      [default: 0]
+
+                  --attempts <NUMBER>
+                      Maximum attempts; a failure or a timeout uses one
+          
+                      [default: 1]
+
+                  --time-limit <DURATION>
+                      Time limit for each attempt: 90s, 10m, 1h 30m
+
+                  --concurrency <KEY=LIMIT>
+                      Runs at most LIMIT jobs with this key at once
+
+                  --run-after <WHEN>
+                      Earliest start: 10m from now, or 2027-01-31T08:00:00Z
+
+                  --after <ID>...
+                      Jobs that must complete first
+
+                  --idempotency-key <KEY>
+                      Deduplication key: submitting the same key again changes nothing
+
+                  --wait
+                      Waits until the job has ended; the exit code shows the result
+
+                  --follow
+                      Streams the job's output until it has ended; the exit code shows the result
+
+              -h, --help
+                      Print help (see a summary with '-h')
 
             Jobs in a machine:
-                  --image <IMAGE>            Runs the job in a fresh machine from this container image, by
-                                             default for at most 1h
-                  --pull                     Looks the image's tag up again
-                  --name <NAME>              Name of the job in lists
-                  --repo <URL>               Git repository to check out in /workspace
-                  --rev <REV>                Branch, tag or full commit id [default: the default branch]
-                  --checkout <PARTS>         Parts of the repository to fetch besides the commit [possible
-                                             values: history, tags, submodules]
-                  --size <NAME>              Size of the machine, from the hosts' machines.sizes
-                  --network <NETWORK>        Network of the machine; public reaches only the internet [default:
-                                             none] [possible values: none, public]
-                  --cache <NAME=PATH>        Directory that is kept between jobs of the branch on one host
-                  --artifact <PATH>          File, folder or glob pattern in the workspace to keep
-                  --secret <NAME=FILE>       Variable with the content of a file, hidden from readers and masked
-                                             in the output
-                  --needs <ID>               Job that must complete first, and whose artifacts go into the
-                                             workspace
-                  --grace-period <DURATION>  Time from SIGTERM to SIGKILL if the job is cancelled [default: 10s]
-                  --nested-virtualization    Gives the job /dev/kvm; the host must allow it
+                  --image <IMAGE>
+                      Runs the job in a fresh machine from this container image, by default for at most 1h
+
+                  --pull
+                      Looks the image's tag up again
+
+                  --name <NAME>
+                      Name of the job in lists
+
+                  --repo <URL>
+                      Git repository to check out in /workspace
+
+                  --rev <REV>
+                      Branch, tag or full commit id [default: the default branch]
+
+                  --checkout <PARTS>
+                      Parts of the repository to fetch besides the commit
+          
+                      [possible values: history, tags, submodules]
+
+                  --size <NAME>
+                      Size of the machine, from the hosts' machines.sizes
+
+                  --network <NETWORK>
+                      Network of the machine; public reaches only the internet [default: none]
+          
+                      [possible values: none, public]
+
+                  --cache <NAME=PATH>
+                      Directory that is kept between jobs of the branch on one host
+
+                  --artifact <PATH>
+                      File, directory or glob pattern in the workspace to keep
+
+                  --secret <NAME=FILE>
+                      Variable with the content of a file, hidden from readers and masked in the output
+
+                  --needs <ID>
+                      Job that must complete first, and whose artifacts go into the workspace
+
+                  --grace-period <DURATION>
+                      Time from SIGTERM to SIGKILL if the job is cancelled [default: 10s]
+
+                  --nested-virtualization
+                      Gives the job /dev/kvm; the host must allow it
 
             Nodes:
-                  --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
-                                        one [env: MVM_CI_SERVER] [default: http://127.0.0.1:3020]
-                  --token-file <FILE>   File with the access token [default: the variable MVM_CI_TOKEN, if set]
-                  --ca <FILE>           Additional CA certificates (PEM) to trust for https and for a ticket's
-                                        relay
-                  --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
-                  --json                Writes JSON to standard output
+                  --server <URL>
+                      URL of a node, or a ticket; with several nodes, fails over to the next one
+          
+                      [env: MVM_CI_SERVER]
+                      [default: http://127.0.0.1:3020]
+
+                  --token-file <FILE>
+                      File with the access token [default: the variable MVM_CI_TOKEN, if set]
+
+                  --ca <FILE>
+                      Additional CA certificates (PEM) to trust for https and for a ticket's relay
+
+                  --timeout <DURATION>
+                      Time limit for finding a node that accepts the request
+          
+                      [default: 30s]
+
+                  --json
+                      Writes JSON to standard output
 
             Values written @FILE are read from that file, - from standard input.
+
+            Examples:
+              mvm-ci job submit --follow -- uname -a
+              mvm-ci job submit --script @build.sh --label linux --time-limit 10m --attempts 3
+              mvm-ci job submit --image gcc:14 --repo https://forge.example.org/team/app -- make check
             exit 0
         "#]],
     );
@@ -201,7 +300,7 @@ fn help_tells_every_flag() {
                   --oldest-first         Lists the oldest first
                   --limit <JOBS>         Maximum number of jobs to list [default: 50]
                   --all                  Lists all matching jobs
-              -h, --help                 Print help
+              -h, --help                 Print help (see more with '--help')
 
             Nodes:
                   --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
@@ -237,7 +336,7 @@ fn help_tells_every_flag() {
               help                 Print this message or the help of the given subcommand(s)
 
             Options:
-              -h, --help  Print help
+              -h, --help  Print help (see more with '--help')
 
             Nodes:
                   --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
@@ -270,45 +369,24 @@ fn help_tells_every_flag() {
 
             Arguments:
               <NAME>        Schedule name
-              [COMMAND]...  Command to run on a node
+              [COMMAND]...  Command that a worker runs
 
             Options:
-                  --cron <LINE>              Cron expression, in UTC: minute, hour, day of the month, month, day
-                                             of the week; seconds may come first
-                  --missed <HOW>             Policy for times at which no node could submit: once (only the
-                                             last), all (at most 100) or skip [default: once]
-                  --kind <KIND>              Job kind, which selects the workers that can run it
-                  --payload <JSON|@FILE|->   Payload for the worker [default: null]
-                  --script <TEXT|@FILE|->    Script to run with /bin/sh, or with the interpreter in its #! line
-                  --env <NAME=VALUE>         Environment variable for the command or script
-                  --memory-limit <BYTES>     Memory limit for the command or script: 512M, 2G
-                  --label <LABEL>            Label that the worker must offer
-                  --priority <PRIORITY>      Priority; higher runs first [default: 0]
-                  --attempts <NUMBER>        Maximum attempts; a failure or a timeout uses one [default: 1]
-                  --time-limit <DURATION>    Time limit for each attempt: 90s, 10m, 1h 30m
-                  --concurrency <KEY=LIMIT>  Runs at most LIMIT jobs with this key at once
-              -h, --help                     Print help
+                  --cron <LINE>             Cron expression, in UTC: minute, hour, day of the month, month, day
+                                            of the week; seconds may come first
+                  --missed <HOW>            Policy for times at which no node could submit: once (only the
+                                            last), all (at most 100) or skip [default: once]
+                  --kind <KIND>             Job kind, which selects the workers that can run it
+                  --payload <JSON|@FILE|->  Payload for the worker [default: null]
+                  --script <TEXT|@FILE|->   Script to run with /bin/sh, or with the interpreter in its #! line
+                  --label <LABEL>           Label that the worker must offer
+                  --time-limit <DURATION>   Time limit for each attempt: 90s, 10m, 1h 30m
+              -h, --help                    Print help (see more with '--help')
 
             Jobs in a machine:
-                  --image <IMAGE>            Runs the job in a fresh machine from this container image, by
-                                             default for at most 1h
-                  --pull                     Looks the image's tag up again
-                  --name <NAME>              Name of the job in lists
-                  --repo <URL>               Git repository to check out in /workspace
-                  --rev <REV>                Branch, tag or full commit id [default: the default branch]
-                  --checkout <PARTS>         Parts of the repository to fetch besides the commit [possible
-                                             values: history, tags, submodules]
-                  --size <NAME>              Size of the machine, from the hosts' machines.sizes
-                  --network <NETWORK>        Network of the machine; public reaches only the internet [default:
-                                             none] [possible values: none, public]
-                  --cache <NAME=PATH>        Directory that is kept between jobs of the branch on one host
-                  --artifact <PATH>          File, folder or glob pattern in the workspace to keep
-                  --secret <NAME=FILE>       Variable with the content of a file, hidden from readers and masked
-                                             in the output
-                  --needs <ID>               Job that must complete first, and whose artifacts go into the
-                                             workspace
-                  --grace-period <DURATION>  Time from SIGTERM to SIGKILL if the job is cancelled [default: 10s]
-                  --nested-virtualization    Gives the job /dev/kvm; the host must allow it
+                  --image <IMAGE>  Runs the job in a fresh machine from this container image, by default for at
+                                   most 1h
+                  --repo <URL>     Git repository to check out in /workspace
 
             Nodes:
                   --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
@@ -319,7 +397,7 @@ fn help_tells_every_flag() {
                   --timeout <DURATION>  Time limit for finding a node that accepts the request [default: 30s]
                   --json                Writes JSON to standard output
 
-            Values written @FILE are read from that file, - from standard input.
+            Use `mvm-ci schedule add --help` for all flags, details and examples.
             exit 0
         "#]],
     );
@@ -337,7 +415,7 @@ fn help_tells_every_flag() {
               help   Print this message or the help of the given subcommand(s)
 
             Options:
-              -h, --help  Print help
+              -h, --help  Print help (see more with '--help')
 
             Nodes:
                   --server <URL>        URL of a node, or a ticket; with several nodes, fails over to the next
@@ -359,7 +437,7 @@ fn help_tells_every_flag() {
 
             Arguments:
               <HISTORY>...  Histories (JSON, EDN, history.txt or jepsen.log, also gzipped), or Jepsen's store
-                            folders; - for standard input
+                            directories; - for standard input
 
             Options:
                   --json              Prints each result as a line of JSON
@@ -369,10 +447,11 @@ fn help_tells_every_flag() {
               -h, --help              Print help (see more with '--help')
 
             The system:
-                  --model <MODEL>        Data model; the names in Jepsen, Maelstrom and elle-cli work too
-                                         [default: the only one that fits] [possible values: register, kv,
-                                         append, rw-register, set, queue, fifo-queue, lock, mutex, bank,
-                                         counter, unique-ids, stream, increasing-ids]
+                  --model <MODEL>        Data model, or your own as FILE.py; the names in Jepsen, Maelstrom and
+                                         elle-cli work too [default: the only one that fits] [possible values:
+                                         register, kv, append, rw-register, set, queue, fifo-queue, lock, mutex,
+                                         bank, counter, unique-ids, stream, increasing-ids]
+                  --checker <COMMAND>    Program that checks the history instead of a model, with its arguments
                   --consistency <LEVEL>  Consistency level to check for [default: linearizable] [possible
                                          values: linearizable, sequential, strong-session-serializable,
                                          serializable, strong-snapshot-isolation,
@@ -381,27 +460,8 @@ fn help_tells_every_flag() {
                                          eventual]
                   --initial <VALUE>      First value of each register or counter, or first balances of a bank,
                                          as JSON or EDN
-                  --total <NUMBER>       Sum of a bank's balances [default: that of the first read]
-                  --allow-negative       Allows negative balances in a bank
-                  --at-least-once        Allows a queue, a stream or a read of a set to repeat an element
-                  --allow-unwritten      Allows rw-register transactions to read values that no transaction
-                                         wrote, as Elle does
 
-            The file:
-                  --keys <KEYS>           Whether values are [key, value] pairs [default: detected] [possible
-                                          values: independent, single]
-                  --failed-cas <MEANING>  Meaning of a cas that fails without an error [default: mismatch in
-                                          JSON lines, no-effect in Jepsen's formats] [possible values: mismatch,
-                                          no-effect]
-                  --ignore-null-reads     Ignores reads of a register that return null, as Knossos does
-                  --skip <NAME>           Skips operations with this name
-
-            Exit codes:
-                0  valid: no anomaly was found
-                1  invalid: no correct system produces this history
-                2  usage: an error in the command line, or a history that cannot be read or does not fit the
-                model
-                3  unknown: a limit ended the check, or the history proves too little; the output says why
+            Use `mvm-ci check --help` for all flags, details and examples.
             exit 0
         "#]],
     );
@@ -423,14 +483,14 @@ fn help_tells_every_flag() {
                   --cold                       Boots every machine from scratch instead of using snapshots and
                                                checkpoints
                   --capture                    Captures all network traffic, including dropped frames and the
-                                               reason, to network.pcapng in the run folder
+                                               reason, to network.pcapng in the run directory
                   --accelerator <ACCELERATOR>  QEMU accelerator for the machines [default: auto] [possible
                                                values: auto, kvm, tcg]
                   --kernel <PATH>              Custom kernel (vmlinux or bzImage) instead of the distribution's
                   --display[=<KIND>]           Gives every machine a graphics adapter and opens its screen with
                                                this QEMU display backend
-                  --runs <PATH>                Parent folder of the run folders [env: MVM_CI_RUNS=] [default:
-                                               mvm-ci-runs]
+                  --runs <PATH>                Parent directory of the run directories [env: MVM_CI_RUNS=]
+                                               [default: mvm-ci-runs]
                   --until <TIME>               Stops a deterministic run at this virtual time, such as 41.2s,
                                                and keeps its machines for `mvm-ci ssh`
                   --repeat <TIMES>             Runs the faults of a workload on this many fresh seeds, on real
@@ -462,14 +522,14 @@ fn help_tells_every_flag() {
                   --cold                       Boots every machine from scratch instead of using snapshots and
                                                checkpoints
                   --capture                    Captures all network traffic, including dropped frames and the
-                                               reason, to network.pcapng in the run folder
+                                               reason, to network.pcapng in the run directory
                   --accelerator <ACCELERATOR>  QEMU accelerator for the machines [default: auto] [possible
                                                values: auto, kvm, tcg]
                   --kernel <PATH>              Custom kernel (vmlinux or bzImage) instead of the distribution's
                   --display[=<KIND>]           Gives every machine a graphics adapter and opens its screen with
                                                this QEMU display backend
-                  --runs <PATH>                Parent folder of the run folders [env: MVM_CI_RUNS=] [default:
-                                               mvm-ci-runs]
+                  --runs <PATH>                Parent directory of the run directories [env: MVM_CI_RUNS=]
+                                               [default: mvm-ci-runs]
                   --json                       Writes the result to standard output as a line of JSON
                   --trust                      Lets a pack run its script and clients on this host, and use the
                                                host's files and network
@@ -477,7 +537,7 @@ fn help_tells_every_flag() {
 
             Exit codes:
                 0  the run failed again; the smallest schedule is printed
-                2  usage: the folder has no failed run of a workload
+                2  usage: the directory has no failed run of a workload
                 3  unknown: the run did not fail again, or the result did not replay exactly
               130  interrupted: Ctrl-C ended the search; the smallest schedule so far is printed
             exit 0
@@ -486,41 +546,41 @@ fn help_tells_every_flag() {
     check(
         &["demo", "-h"],
         expect![[r#"
-        Boots three machines, breaks their cluster in several ways, and prints a verdict
+            Boots three machines, breaks their cluster in several ways, and prints a verdict
 
-        Usage: mvm-ci demo [OPTIONS]
+            Usage: mvm-ci demo [OPTIONS]
 
-        Options:
-              --json                       Writes every event to standard output as a line of JSON
-              --cold                       Boots every machine from scratch instead of using snapshots and
-                                           checkpoints
-              --capture                    Captures all network traffic, including dropped frames and the
-                                           reason, to network.pcapng in the run folder
-              --accelerator <ACCELERATOR>  QEMU accelerator for the machines [default: auto] [possible
-                                           values: auto, kvm, tcg]
-              --kernel <PATH>              Custom kernel (vmlinux or bzImage) instead of the distribution's
-              --display[=<KIND>]           Gives every machine a graphics adapter and opens its screen with
-                                           this QEMU display backend
-              --runs <PATH>                Parent folder of the run folders [env: MVM_CI_RUNS=] [default:
-                                           mvm-ci-runs]
-          -h, --help                       Print help (see more with '--help')
-        exit 0
-    "#]],
+            Options:
+                  --json                       Writes every event to standard output as a line of JSON
+                  --cold                       Boots every machine from scratch instead of using snapshots and
+                                               checkpoints
+                  --capture                    Captures all network traffic, including dropped frames and the
+                                               reason, to network.pcapng in the run directory
+                  --accelerator <ACCELERATOR>  QEMU accelerator for the machines [default: auto] [possible
+                                               values: auto, kvm, tcg]
+                  --kernel <PATH>              Custom kernel (vmlinux or bzImage) instead of the distribution's
+                  --display[=<KIND>]           Gives every machine a graphics adapter and opens its screen with
+                                               this QEMU display backend
+                  --runs <PATH>                Parent directory of the run directories [env: MVM_CI_RUNS=]
+                                               [default: mvm-ci-runs]
+              -h, --help                       Print help (see more with '--help')
+            exit 0
+        "#]],
     );
     check(
         &["report", "-h"],
         expect![[r#"
-        Regenerates the HTML report of a run
+            Regenerates the HTML report of a run
 
-        Usage: mvm-ci report <RUN_FOLDER>
+            Usage: mvm-ci report <RUN>
 
-        Arguments:
-          <RUN_FOLDER>  The run folder; report.html is written there
+            Arguments:
+              <RUN>  The run directory; report.html is written there
 
-        Options:
-          -h, --help  Print help
-        exit 0
-    "#]],
+            Options:
+              -h, --help  Print help (see more with '--help')
+            exit 0
+        "#]],
     );
 }
 

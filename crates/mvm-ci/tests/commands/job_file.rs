@@ -93,6 +93,8 @@ fn check_lists_the_jobs_of_a_ref() {
         mvm-ci: node.toml: --repo must name one of the repositories with a jobs_file: https://forge.invalid/a/b
         $ check node.toml => 2
         mvm-ci: node.toml:8: unknown key `machines`, expected `job`
+        $ check foreign.toml => 2
+        mvm-ci: foreign.toml:2: unknown key `env`; did you mean `environment`?
         $ check missing.toml => 2
         mvm-ci: could not read the jobs from missing.toml: No such file or directory (os error 2)
         $ check /dev/zero => 2
@@ -159,6 +161,9 @@ fn check_warns_of_likely_mistakes() {
         mvm-ci: warning: job "b": branches = ["*"] leaves out forks; set `forks` to true or false
         mvm-ci: warning: job "c": this host does not allow the image registry.invalid/a; add its registry to machines.registries
         mvm-ci: warning: job "c": this host has no size large in machines.sizes
+        mvm-ci: warning: job "h": ${{ }} is not expanded; use variables such as $MVM_CI_COMMIT
+        mvm-ci: warning: job "h": "CMD" is taken as a program's name; write the `health` of db as one string
+        mvm-ci: warning: job "h": the variable DB names this machine; a service has its own host name, such as db
     "#]].assert_eq(&transcript(&["check doubtful.toml --tag v1 --config node.toml --json"]));
 }
 
