@@ -10,8 +10,12 @@ use mvm_text::{listed, quoted};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    MachineJob, RepositoryUrl,
-    payload::{DEFAULT_SIZE, SIZE_PREFIX, image_source, validate_name},
+    MachineJob, RepositoryUrl, Service,
+    payload::{
+        DEFAULT_SIZE, SIZE_PREFIX, image_source,
+        service::{DISK_MIB_MIN, MEMORY_MIB_MIN},
+        validate_name,
+    },
     repository::is_below,
     size_label,
 };
@@ -255,5 +259,33 @@ fn within(key: &str, value: u32, min: u32, max: u32) -> Result<(), String> {
     match (min..=max).contains(&value) {
         true => Ok(()),
         false => Err(format!("{key} = {value} is out of range ({min} to {max})")),
+    }
+}
+
+impl MachineJob {
+    /// Returns what the services leave of a size for the job's own machine.
+    ///
+    /// # Errors
+    ///
+    /// If that is too little.
+    pub fn own_size(&self, size: Size) -> Result<Size, String> {
+        let left = |key: &str, total: u32, least: u32, of: fn(&Service) -> u32| {
+            let taken = self.services.values().map(of).fold(0, u32::saturating_add);
+            let left = total.checked_sub(taken);
+            left.filter(|left| taken == 0 || *left >= least)
+                .ok_or_else(|| {
+                    format!(
+                        "the services take {taken} of the size's {key} = {total}, and must leave \
+                     {least}; lower their {key}, or choose a larger size"
+                    )
+                })
+        };
+        Ok(Size {
+            cpus: size.cpus.saturating_sub(self.services.len() as u8).max(1),
+            memory_mib: left("memory_mib", size.memory_mib, MEMORY_MIB_MIN, |it| {
+                it.memory_mib
+            })?,
+            disk_mib: left("disk_mib", size.disk_mib, DISK_MIB_MIN, |it| it.disk_mib)?,
+        })
     }
 }

@@ -11,13 +11,15 @@ pub mod order;
 mod payload;
 mod repository;
 pub mod retention;
-mod service;
 #[cfg(test)]
 mod tests;
 
 pub use self::{
     host::{Machines, Size, Source},
     order::may_be_violation,
+    payload::service::{
+        JOB_MACHINE, SERVICE_DISK_MIB, SERVICE_MEMORY_MIB, Service, service_secret,
+    },
     payload::{
         BASE_BRANCH_VARIABLE, BASE_COMMIT_VARIABLE, Checkout, KEPT_FIELD, KIND, MachineJob,
         NEEDS_RESULT_VARIABLE, NEEDS_VARIABLE, Network, REQUEST_VARIABLE, SIZE_PREFIX,
@@ -25,5 +27,4 @@ pub use self::{
         size_label,
     },
     repository::{RepositoryUrl, submodule_url},
-    service::{JOB_MACHINE, SERVICE_DISK_MIB, SERVICE_MEMORY_MIB, Service, service_secret},
 };

@@ -1,5 +1,7 @@
 //! The payload of a machine job, and the rules that hold for it on every host.
 
+pub(crate) mod service;
+
 use std::{collections::BTreeMap, fmt, io, ops::Not, path::Path, time::Duration};
 
 use mvm_queue_core::{JobId, JobSpec};
@@ -8,7 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{RepositoryUrl, Service};
+use self::service::Service;
+use crate::RepositoryUrl;
 
 /// The command's working directory in the machine.
 pub const WORKSPACE: &str = "/workspace";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mvm_text::quoted;
 use serde::{Deserialize, Serialize};
 
-use crate::{MachineJob, Size, payload::image_source};
+use super::{MachineJob, image_source};
 
 /// The name of the machine that runs a job's command.
 pub const JOB_MACHINE: &str = "job";
@@ -17,8 +17,8 @@ pub const SERVICE_DISK_MIB: u32 = 1024;
 const SERVICES_MAX: usize = 4;
 const NAME_BYTES_MAX: usize = 32;
 /// The least that a machine may have, as for a size.
-const MEMORY_MIB_MIN: u32 = 128;
-const DISK_MIB_MIN: u32 = 16;
+pub(crate) const MEMORY_MIB_MIN: u32 = 128;
+pub(crate) const DISK_MIB_MIN: u32 = 16;
 
 /// A container that runs while a job does.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -115,32 +115,6 @@ impl MachineJob {
                 };
                 (owner == service).then_some((name, value))
             })
-    }
-
-    /// Returns what the services leave of a size for the job's own machine.
-    ///
-    /// # Errors
-    ///
-    /// If that is too little.
-    pub fn own_size(&self, size: Size) -> Result<Size, String> {
-        let left = |key: &str, total: u32, least: u32, of: fn(&Service) -> u32| {
-            let taken = self.services.values().map(of).fold(0, u32::saturating_add);
-            let left = total.checked_sub(taken);
-            left.filter(|left| taken == 0 || *left >= least)
-                .ok_or_else(|| {
-                    format!(
-                        "the services take {taken} of the size's {key} = {total}, and must leave \
-                     {least}; lower their {key}, or choose a larger size"
-                    )
-                })
-        };
-        Ok(Size {
-            cpus: size.cpus.saturating_sub(self.services.len() as u8).max(1),
-            memory_mib: left("memory_mib", size.memory_mib, MEMORY_MIB_MIN, |it| {
-                it.memory_mib
-            })?,
-            disk_mib: left("disk_mib", size.disk_mib, DISK_MIB_MIN, |it| it.disk_mib)?,
-        })
     }
 
     pub(crate) fn validate_services(&self) -> Result<(), String> {
