@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use mvm_queue_core::{Job, JobId, UnixMillis};
 
-use self::earlier::{assign, follows, has_jobs_since, has_moved, join};
+use self::earlier::{assign, follows, has_jobs_since, has_moved, is_superseded, join};
 use crate::{
     Kind, Push, Task, World,
     cancel::cancel_replaced,
@@ -122,6 +122,16 @@ pub(crate) async fn dispatch(
     {
         return Err(UNCONFIRMED.into());
     }
+    // The list may still show a commit that a later push has removed, together with this one.
+    if let Some(head) = head.clone().filter(|_| is_next && deploys) {
+        let shown = Push {
+            revision: head,
+            ..push.clone()
+        };
+        if just_left(world, &shown, listed).await?.is_some() {
+            return Err(UNCONFIRMED.into());
+        }
+    }
     let newest = waiting.iter().find(|job| !is_rerun(job)).map(revision_of);
     let before = match is_head(&push.revision)
         && (is_reconcile || !history.has_left(&push.revision))
@@ -191,6 +201,10 @@ pub(crate) async fn dispatch(
     // Without a list, this push may be older than the record, whose loss would repeat a deployment.
     let is_stray = head.is_none()
         && last.is_some_and(|it| it != push.revision && Some(it) != push.before.as_deref());
+    let mut recorded = recorded;
+    if is_head(&push.revision) && is_superseded(world, id, push, &plan, recorded.as_ref()).await? {
+        recorded = None;
+    }
     let owner = match is_stray {
         true => Some(id.clone()),
         false => assign(world, repository, id, task, recorded, deploys, tests_only).await?,

@@ -7,7 +7,8 @@ use crate::{
     Kind, Push, TASK_KIND, Task, World,
     cancel::SUPERSEDED,
     heads::{self, Head},
-    keys::{is_rerun, ref_key, revision_of},
+    keys::{is_rerun, job_key, ref_key, revision_of},
+    plan::Plan,
     repository::{Forge, NO_COMMIT, Repository},
     task::pull_request_cause,
 };
@@ -102,6 +103,30 @@ pub(super) async fn join(
         }
     }
     Ok(jobs)
+}
+
+/// Returns whether another task's jobs for this commit were cancelled for a push that the branch
+/// has since undone. That push's task may have failed before it removed their record.
+pub(super) async fn is_superseded(
+    world: &dyn World,
+    id: &JobId,
+    push: &Push,
+    plan: &Plan,
+    recorded: Option<&Head>,
+) -> Result<bool, String> {
+    let owner = recorded
+        .filter(|it| it.commit == push.revision)
+        .and_then(|it| it.task.as_ref());
+    let Some(owner) = owner.filter(|it| *it != id) else {
+        return Ok(false);
+    };
+    for planned in plan.jobs.iter().filter(|it| it.deployment) {
+        let job = world.of_key(job_key(owner, push, &planned.name)).await?;
+        if job.is_some_and(|it| it.error.as_deref() == Some(SUPERSEDED)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the task that submits the commit's jobs, and records it. Returns nothing for a commit

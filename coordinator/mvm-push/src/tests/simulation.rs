@@ -33,6 +33,10 @@ const EVENTS: [&str; 18] = [
     "a released target",
 ];
 
+/// A list that still shows a removed commit, and a return to a commit whose jobs a task cancelled
+/// before it crashed. A change of the draws changes what they cover.
+const RARE_SEEDS: [u64; 2] = [1166, 5173];
+
 /// More by hand: `MVM_PUSH_SEEDS=0..5000 cargo test -p mvm-push whatever_happens`. With one seed,
 /// everything is logged.
 #[test]
@@ -42,7 +46,10 @@ fn whatever_happens_the_invariants_hold() {
     let (first, end): (u64, u64) = (first.parse().unwrap(), end.parse().unwrap());
     let (mut expected, mut seen, mut violations) =
         (BTreeSet::from(EVENTS), BTreeSet::new(), Vec::new());
-    for seed in first..end {
+    let rare = RARE_SEEDS
+        .into_iter()
+        .filter(|_| (first, end) == (0, SEEDS));
+    for seed in (first..end).chain(rare) {
         let mut state = State::new(seed);
         state.is_logged = end - first == 1;
         let mut run = draw::run(state);
