@@ -40,6 +40,7 @@ mod poll;
 mod refs;
 mod report;
 pub mod repository;
+mod requests;
 mod rerun;
 mod results;
 mod schedules;
@@ -68,6 +69,7 @@ pub use self::{
     refs::{Kind, RefValue, Refs},
     report::expect_retry,
     repository::{Push, TASK_KIND},
+    requests::catch_up,
     rerun::{Requested, RerunError, rerun, rerun_result, retry},
     results::{failed_dependency, is_unknown},
     schedules::Schedules,

@@ -77,7 +77,8 @@ pub(crate) async fn shown(
         if !seen.insert(ref_key(&check.push)) && weight == Weight::Unchanged {
             continue;
         }
-        if !is_result || decided.insert(ref_key(&check.push)) {
+        // Nor does a skip replace a result.
+        if weight <= Weight::Unchanged || decided.insert(ref_key(&check.push)) {
             ranked.push((
                 (is_result, !check.push.fork, weight, id == own.job, id),
                 check,

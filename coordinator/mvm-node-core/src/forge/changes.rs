@@ -29,15 +29,22 @@ pub(super) async fn paths<S: Store>(
     base: &str,
     head: &str,
 ) -> Result<Vec<String>, RequestError> {
-    let get = |route: String| async move {
-        let url = format!("{}/{route}", repository.project_url());
-        let mut response =
-            http::send(jobs, repository, Traffic::Read, |client| client.get(url)).await?;
-        let body = http::read_until(&mut response, |it| it.len() >= COMPARISON_BYTES_MAX).await?;
-        Ok(serde_json::from_slice(&body).unwrap_or_default())
-    };
+    let get = |route| get(jobs, repository, route);
     let paths = read(repository.forge, base, head, get).await?;
     Ok(Vec::from_iter(paths.ok_or_else(incomplete)?))
+}
+
+/// Reads a long list below the repository's address. One that exceeds the limit gives null.
+pub(super) async fn get<S: Store>(
+    jobs: &Jobs<'_, S>,
+    repository: &Repository,
+    route: String,
+) -> Result<Value, RequestError> {
+    let url = format!("{}/{route}", repository.project_url());
+    let mut response =
+        http::send(jobs, repository, Traffic::Read, |client| client.get(url)).await?;
+    let body = http::read_until(&mut response, |it| it.len() >= COMPARISON_BYTES_MAX).await?;
+    Ok(serde_json::from_slice(&body).unwrap_or_default())
 }
 
 fn incomplete() -> RequestError {

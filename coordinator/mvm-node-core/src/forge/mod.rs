@@ -13,6 +13,7 @@ mod monitor;
 mod progress;
 mod rate_limit;
 mod refs;
+mod requests;
 mod rerun;
 mod runner;
 mod signature;

@@ -16,9 +16,13 @@ use super::{
     http::{self, RequestError},
     progress::{LabelSets, Progress},
     rate_limit::{Traffic, paused_until},
-    secret,
+    requests, secret,
 };
-use crate::{id, repository::Repository, store::Store};
+use crate::{
+    id,
+    repository::{Forge, Repository},
+    store::Store,
+};
 
 const TICK: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -138,6 +142,13 @@ async fn run_due<S: Store>(
             "poll the branches",
             poll(jobs, repository).await,
         );
+        // A repository may have no pull requests enabled, so this is no problem of its health.
+        if repository.forge == Forge::Gitea
+            && jobs.world().has_triggers().await == Ok(true)
+            && let Err(problem) = requests::poll(jobs, repository).await
+        {
+            tracing::debug!(problem, "could not poll the pull requests");
+        }
         last.poll = Some(Instant::now());
     }
     if must_fire {

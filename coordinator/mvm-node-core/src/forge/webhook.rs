@@ -169,7 +169,10 @@ fn deletion(payload: &Value, repository: RepositoryUrl) -> Result<Vec<Task>, NoJ
     })])
 }
 
-fn pull_request(payload: &Value, repository: RepositoryUrl) -> Result<Vec<Task>, NoJobs> {
+pub(super) fn pull_request(
+    payload: &Value,
+    repository: RepositoryUrl,
+) -> Result<Vec<Task>, NoJobs> {
     let changes = &payload["changes"];
     let head = || commit(payload, "/pull_request/head/sha");
     let request = &payload["pull_request"];

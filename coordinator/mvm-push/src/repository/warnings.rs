@@ -99,6 +99,24 @@ pub(super) fn warnings(
             quoted(&other.name)
         ));
     }
+    for need in all.iter().filter(|it| job.needs.contains(&it.name)) {
+        let name = quoted(&need.name);
+        if job.always && need.manual {
+            found.push(format!(
+                "it waits for the start of {name}, even after a failure"
+            ));
+        }
+        if job.branches.is_none()
+            && job.tags.is_none()
+            && job.pull_requests.is_none()
+            && need
+                .branches
+                .as_ref()
+                .is_some_and(|all| all.iter().all(|it| it != "*"))
+        {
+            found.push(format!("it is an error on branches for which {name} does not run; give it the same `branches`"));
+        }
+    }
     if job.forks.is_none()
         && !job.deployment
         && job.pull_requests.is_none()

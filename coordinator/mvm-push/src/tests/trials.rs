@@ -38,6 +38,21 @@ impl Run {
         state.forge.moves.last_mut().unwrap().listed_ms += millis;
     }
 
+    /// Sends the event of a request from `dev/upper` into a branch.
+    fn retarget(&mut self, head: Commit, time: i64, branch: &str, base: Commit) {
+        let base = Base {
+            branch: branch.into(),
+            commit: Some(revision(base)),
+        };
+        let request = Push {
+            pull_request: Some(2),
+            updated_ms: Some(time),
+            base: Some(base),
+            ..event("dev/upper", head)
+        };
+        self.send(request, None);
+    }
+
     fn id(&self, commit: Commit, name: &str) -> JobId {
         let state = self.state.get();
         state
@@ -461,17 +476,7 @@ fn a_skip_against_a_requests_former_base_is_not_its_status() {
             events.reverse();
         }
         for (time, branch, base) in events {
-            let base = Base {
-                branch: branch.into(),
-                commit: Some(revision(base)),
-            };
-            let request = Push {
-                pull_request: Some(2),
-                updated_ms: Some(time),
-                base: Some(base),
-                ..event("dev/upper", commit)
-            };
-            run.send(request, None);
+            run.retarget(commit, time, branch, base);
             run.pass(MOMENT_MS);
         }
         assert_eq!(run.status(commit, "review"), Status::Running);
@@ -483,4 +488,19 @@ fn a_skip_against_a_requests_former_base_is_not_its_status() {
         run.pass(MINUTE_MS);
         assert_eq!(run.status(commit, "review"), Status::Cancelled);
     }
+}
+
+#[test]
+fn a_skip_against_a_requests_new_base_leaves_its_failure() {
+    let mut run = cluster("gitea");
+    let commit = run.push("dev/upper", BASE, STACKED);
+    run.state
+        .get()
+        .fates
+        .insert((commit, "review".into()), Fate::Fails);
+    for (time, branch, base) in [(1, "main", BASE), (2, "dev/lower", commit)] {
+        run.retarget(commit, time, branch, base);
+        run.pass(MINUTE_MS);
+    }
+    assert_eq!(run.status(commit, "review"), Status::Failed);
 }

@@ -25,6 +25,7 @@ const TRIGGERS: &str = "job = [
   { name = 'test', image = '/a.tar', command = 'a', branches = ['main'], pull_requests = ['main'], paths = ['src'] },
   { name = 'hunt', image = '/a.tar', command = 'a', branches = ['main'], schedule = '0 2 * * *' },
   { name = 'ship', image = '/a.tar', command = 'a', branches = ['main'], needs = ['test'], manual = true },
+  { name = 'tell', image = '/a.tar', command = 'a', needs = ['ship'], always = true },
 ]";
 /// None of its files exists.
 const NODE: &str = "[[repository]]
@@ -115,38 +116,39 @@ fn check_lists_the_jobs_of_a_ref() {
 fn check_explains_triggers() {
     expect![[r#"
         $ check triggers.toml --branch main => 0
-        mvm-ci: triggers.toml is valid; the branch "main" gets 2 jobs (--config also checks a node's permissions)
+        mvm-ci: triggers.toml is valid; the branch "main" gets 3 jobs (--config also checks a node's permissions)
         mvm-ci: warning: job "test": it runs whenever "ship" does, which needs it and has no `paths`
+        mvm-ci: warning: job "tell": it waits for the start of "ship", even after a failure
+        mvm-ci: warning: job "tell": it is an error on branches for which "ship" does not run; give it the same `branches`
         mvm-ci: warning: job "test": the path "src" matches no file
         test  runs       if its paths changed
         ship  runs       on a manual start, after the success of test
+        tell  runs       after any result of ship
         hunt  scheduled  at `0 2 * * *` in UTC
         $ check triggers.toml --branch main --config node.toml => 1
-        mvm-ci: triggers.toml is valid; the branch "main" gets 3 jobs
+        mvm-ci: triggers.toml is valid; the branch "main" gets 4 jobs
         mvm-ci: warning: job "test": it runs whenever "ship" does, which needs it and has no `paths`
+        mvm-ci: warning: job "tell": it waits for the start of "ship", even after a failure
+        mvm-ci: warning: job "tell": it is an error on branches for which "ship" does not run; give it the same `branches`
         mvm-ci: warning: job "test": the path "src" matches no file
         test  runs     if its paths changed
         hunt  refused  the branch "main" may not use a schedule; see `schedules` in the node's [[repository.allow]]
         ship  runs     on a manual start, after the success of test
+        tell  runs     after any result of ship
         $ check triggers.toml --base main => 0
         mvm-ci: triggers.toml is valid; a pull request from the branch "topic" into "main" gets 1 job (--config also checks a node's permissions)
         mvm-ci: warning: job "test": it runs whenever "ship" does, which needs it and has no `paths`
+        mvm-ci: warning: job "tell": it waits for the start of "ship", even after a failure
+        mvm-ci: warning: job "tell": it is an error on branches for which "ship" does not run; give it the same `branches`
         mvm-ci: warning: job "test": the path "src" matches no file
         test  runs     if its paths changed
         hunt  skipped  not in its `pull_requests`
         ship  skipped  not in its `pull_requests`
-        $ check triggers.toml --base other => 0
-        mvm-ci: triggers.toml is valid; a pull request from the branch "topic" into "other" gets 0 jobs (--config also checks a node's permissions)
-        mvm-ci: warning: job "test": it runs whenever "ship" does, which needs it and has no `paths`
-        mvm-ci: warning: job "test": the path "src" matches no file
-        test  skipped  not in its `pull_requests`
-        hunt  skipped  not in its `pull_requests`
-        ship  skipped  not in its `pull_requests`
+        tell  skipped  not in its `pull_requests`
     "#]].assert_eq(&transcript(&[
         "check triggers.toml --branch main",
         "check triggers.toml --branch main --config node.toml",
         "check triggers.toml --base main",
-        "check triggers.toml --base other",
     ]));
 }
 

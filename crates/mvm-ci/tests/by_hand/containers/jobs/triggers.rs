@@ -31,7 +31,7 @@ command = "echo started by $MVM_CI_STARTED_BY."
 fn paths_requests_and_a_manual_start_decide_what_runs() {
     let directory = tempfile::tempdir().unwrap();
     let gitea = Gitea::start(directory.path(), free_ports(1)[0]);
-    let ci = Ci::start(&(gitea.repository() + "jobs_file = '.mvm-ci.toml'"));
+    let ci = Ci::start(&(gitea.repository() + "jobs_file = '.mvm-ci.toml'\npoll_interval = '10s'"));
     gitea.add_webhook(&ci.server);
     let clone = directory.path().join("clone");
     let push = |branch: &str, script: &str| {
@@ -85,4 +85,12 @@ fn paths_requests_and_a_manual_start_decide_what_runs() {
     gitea.post("repos/team/app/pulls", &request);
     gitea.patch("repos/team/app/pulls/2", &json!({ "base": "main" }));
     assert_has(&runs(&retargeted), &["request 2 into main"]);
+
+    // Gitea sends no event when it moves a request off a merged base.
+    let stacked = push("third", "echo d >src/a");
+    let request = json!({ "title": "a change", "head": "third", "base": "second" });
+    gitea.post("repos/team/app/pulls", &request);
+    let merge = json!({ "Do": "merge", "delete_branch_after_merge": true });
+    gitea.post("repos/team/app/pulls/2/merge", &merge);
+    assert_has(&runs(&stacked), &["request 3 into main"]);
 }
