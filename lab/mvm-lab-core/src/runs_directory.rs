@@ -40,10 +40,11 @@ pub fn create(runs: &Path) -> io::Result<bool> {
 /// Points `latest/run` to a run that has ended. With a word for its `failure`, it also becomes
 /// `latest/failure` and `failed/NAME-FAILURE`. Links to runs that are gone are removed.
 ///
-/// The links are in subdirectories, so that `*/verdict.json` still matches each run once.
+/// The links are in subdirectories, so that `*/verdict.json` still matches each run once. The
+/// runs of shards get none, because the directories of several hosts must fit into one.
 pub fn link(run: &Path, failure: Option<&str>) -> io::Result<()> {
     let runs = parents(run).pop().unwrap_or_default();
-    if !create(&runs)? {
+    if !create(&runs)? || run.with_file_name(SHARD_FILE).is_file() {
         return Ok(());
     }
     let target = Path::new("..").join(run.strip_prefix(&runs).map_err(io::Error::other)?);
@@ -108,7 +109,9 @@ mod tests {
         fs::create_dir(runs.join("shard")).unwrap();
         fs::write(runs.join("shard").join(SHARD_FILE), "").unwrap();
         add(runs, "shard/c", None);
-        assert_eq!(targets(), ["../shard/c", "", ""].map(PathBuf::from));
+        assert_eq!(targets(), ["../b", "../a", "../a"].map(PathBuf::from));
+        add(runs, "d", None);
+        assert_eq!(targets(), ["../d", "", ""].map(PathBuf::from));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use mvm_push::nearest;
 
 /// Variables besides a node's settings, written as keys: those of commands and the lab, then those of this project's tests and
 /// benchmarks.
-const OTHERS: [&str; 33] = [
+const OTHERS: [&str; 40] = [
     "server",
     "private",
     "token",
@@ -43,6 +43,13 @@ const OTHERS: [&str; 33] = [
     "push_id",
     "shard_index",
     "shard_count",
+    "needs",
+    "needs_result",
+    "jobs_url",
+    "pull_request",
+    "base_branch",
+    "base_commit",
+    "started_by",
 ];
 
 /// A variable that is named as the program's are, and means nothing to it.
@@ -117,6 +124,8 @@ mod tests {
             "MVM_CI_SLOTS",
             "MVM_CI_FLOW_TOKEN",
             "MVM_CI_CACHE_GIB",
+            mvm_job_core::NEEDS_VARIABLE,
+            mvm_job_core::STARTER_VARIABLE,
             "MVM_CIRCLE",
             "PATH",
         ] {

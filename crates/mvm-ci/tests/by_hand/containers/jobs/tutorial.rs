@@ -86,6 +86,8 @@ fn a_nightly_hunt_offers_the_pack_of_its_failure() {
         &["shard-1.mvmpack"],
     );
     let id = shard.rsplit('/').next().unwrap();
+    let log = terminal.run(&format!("mvm-ci job logs {id}"));
+    assert!(!log.contains("is unknown and ignored"), "{log}");
     let commands = blocks(NIGHTLY, "sh")[0].trim().replace("ID", id);
     let said = terminal.run(&format!("{commands} || test $? = 1"));
     assert_has(&said, &["the failure recurred"]);
