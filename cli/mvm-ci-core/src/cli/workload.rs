@@ -371,9 +371,12 @@ mod tests {
             let kind = WorkloadSection::kind_named(name).unwrap();
             let flag = Line::parse_from(["x", "--workload", name]);
             assert_eq!(flag.workload.workload, Some(kind));
-            // The section names a client, which test commands refuse.
+            // The section names a client, which test commands refuse, and no model of its own.
             let key = read_workload(&format!("kind = '{kind}'")).ok();
-            assert_eq!(key.and_then(|section| section.kind().model()), kind.model());
+            assert_eq!(
+                key.and_then(|section| section.kind().model()),
+                kind.model().filter(|_| *name != "custom")
+            );
         }
     }
 
