@@ -203,17 +203,18 @@ async fn wait(
         .wait_until_ready(earlier)
         .await
         .map_err(|error| with_hints(run, machine, earlier, error))?;
-    if earlier.is_some() && machine.contained()?.config.runs_once {
+    let config = &machine.contained()?.config;
+    if earlier.is_some() && config.runs_once {
         run.note(format!("{} does not run again", machine.name()))
+    } else if readiness == Readiness::Completed && !config.is_one_shot {
+        run.note(format!(
+            "{} {readiness}, and is taken for one-shot (a port or a healthcheck overrides this)",
+            machine.name()
+        ))
     } else {
         run.note(format!("{} {readiness}", machine.name()))
     }
-    let ports = machine
-        .contained()?
-        .config
-        .ports
-        .iter()
-        .filter(|port| !port.is_udp);
+    let ports = config.ports.iter().filter(|port| !port.is_udp);
     let ports = Vec::from_iter(ports.map(|port| port.number));
     if readiness == Readiness::Running && !ports.is_empty() {
         let text = format!(

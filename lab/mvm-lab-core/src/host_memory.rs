@@ -11,7 +11,8 @@ use std::{
 };
 
 use mvm_machine_core::host::memory_available_bytes;
-use mvm_text::counted;
+use mvm_text::{counted, listed};
+use mvm_topology::Container;
 use serde::{Deserialize, Serialize};
 
 const MIB: u64 = 1 << 20;
@@ -85,6 +86,17 @@ pub(crate) struct MemoryRequest {
     pub(crate) is_default_container: bool,
     /// The key under which the usage of similar machines is recorded.
     pub(crate) kind: String,
+}
+
+/// Says which containers get less than the usual default, because the host is small.
+pub(crate) fn reduced_default(requests: &[MemoryRequest]) -> Option<String> {
+    let mut reduced = Vec::from_iter(requests);
+    reduced.retain(|it| it.is_default_container && it.nominal_mib < Container::MEMORY_MIB);
+    let mib = reduced.first()?.nominal_mib;
+    let names = listed(reduced.iter().map(|it| &it.machine));
+    Some(format!(
+        "{names}: {mib} MiB of memory, because the host is small (memory_mib overrides this)"
+    ))
 }
 
 /// The peak private memory of each kind of machine, persisted in a file.
@@ -189,6 +201,20 @@ mod tests {
             kind: format!("{nominal_mib} MiB"),
         };
         (1..=count).map(machine).collect()
+    }
+
+    #[test]
+    fn a_reduced_default_is_named_with_its_key() {
+        let said = |mib| {
+            let mut requests = machines(mib, 2);
+            requests[1].is_default_container = true;
+            reduced_default(&requests)
+        };
+        assert_eq!(said(2048), None);
+        assert_eq!(
+            said(1024).unwrap(),
+            "node2: 1024 MiB of memory, because the host is small (memory_mib overrides this)"
+        );
     }
 
     #[test]

@@ -30,7 +30,7 @@ use tokio::{sync::Semaphore, task::JoinSet};
 use crate::{
     checkpoint_format::Checkpoint,
     environment::Environment,
-    event::Recorder,
+    event::{Event, Recorder},
     host_memory::{self, HostMemory, MemoryError, MemoryRequest, PeakMemoryUsage},
     machine::{self, Common, Machine, MachineError},
     network::{Capture, ConnectError, Network, NetworkError},
@@ -126,6 +126,9 @@ impl Lab {
             })
             .collect();
         host_memory::check(host, &requests, &measured)?;
+        if let Some(text) = host_memory::reduced_default(&requests) {
+            recorder.record(Event::Note { text });
+        }
 
         // A job's supervisor kills the watcher too, and removes only the job's working directory.
         let is_job = topology.machines.iter().any(MachineConfig::is_sandbox);

@@ -58,6 +58,18 @@ fn each_machine_gets_the_kinds_that_it_can_survive() {
 }
 
 #[test]
+fn machines_that_count_as_replicas_are_named_with_the_key() {
+    let lines = |faults| shape(faults).sites.replicas();
+    assert_eq!(
+        lines("machines = 'all', kinds = ['all'], only.db3 = ['pause']"),
+        [
+            "db1, db2: taken for replicas of db, whose data may be damaged (faults.only overrides this)"
+        ]
+    );
+    assert!(lines("machines = 'all', kinds = ['power']").is_empty());
+}
+
+#[test]
 fn the_shortest_run_hits_each_role_and_cuts_between_roles() {
     for seed in 0..20 {
         let (mut planner, mut schedule) =

@@ -127,7 +127,7 @@ impl ExpectedCrashes {
             }
             if self.take_lines(&crash) {
                 crash.incident.is_excused = true;
-                crash.incident.status += ", an expected crash";
+                crash.incident.status += ", excused by expected_crashes";
                 if crash.may_be_seen_again() {
                     self.excused.push(crash.exit);
                 }

@@ -343,8 +343,7 @@ const REASON: Activity<'_> = ServiceLine("db", "Need to abort");
 
 #[test]
 fn an_expected_crash_of_a_service_is_only_listed() {
-    let listed =
-        "db on a exited by itself 2 times (killed by signal 6, SIGABRT, an expected crash)";
+    let listed = "db on a exited by itself 2 times (killed by signal 6, SIGABRT, excused by expected_crashes)";
     assert_eq!(
         remarks(&detect(EXPECTED, &[REASON, ABORT, REASON, ABORT])),
         [listed]

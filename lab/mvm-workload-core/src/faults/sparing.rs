@@ -61,6 +61,21 @@ impl Sites {
         })
     }
 
+    /// Returns a line for each role whose data may be damaged, because its members seem to be
+    /// replicas.
+    pub(crate) fn replicas(&self) -> Vec<String> {
+        self.lines(|site| {
+            let mut others = self.machines().filter(|it| it.machine != site.machine);
+            let is_replica = site.service.is_none() && others.any(|it| it.role == site.role);
+            (is_replica && site.kinds.iter().any(|kind| kind.damages())).then(|| {
+                format!(
+                    "taken for replicas of {}, whose data may be damaged (faults.only overrides this)",
+                    site.role
+                )
+            })
+        })
+    }
+
     /// Returns clauses about the faults that machines are spared.
     pub(crate) fn caveats(&self) -> Vec<String> {
         let exempt = self.lines(|site| {

@@ -274,6 +274,11 @@ impl<'a> FaultPhase<'a> {
         if !kinds.is_empty() {
             coverage.system.expect(&self.nemesis.shape.sites);
         }
+        if kinds.iter().any(|kind| kind.damages()) {
+            for line in self.nemesis.shape.sites.replicas() {
+                self.run.note(line);
+            }
+        }
     }
 
     async fn follow_drawn(
