@@ -5,7 +5,7 @@ use mvm_queue_core::{Job, JobId, JobState, Lookup, UnixMillis};
 use super::received;
 use crate::{
     Kind, Push, TASK_KIND, Task, World,
-    cancel::SUPERSEDED,
+    cancel::{BRANCH_DELETED, SUPERSEDED},
     heads::{self, Head},
     keys::{is_rerun, job_key, ref_key, revision_of},
     plan::Plan,
@@ -105,8 +105,8 @@ pub(super) async fn join(
     Ok(jobs)
 }
 
-/// Returns whether another task's jobs for this commit were cancelled for a push that the branch
-/// has since undone. That push's task may have failed before it removed their record.
+/// Returns whether another task's jobs for this commit were cancelled for a push or a deletion
+/// that has since been undone. Its task may have failed before it removed their record.
 pub(super) async fn is_superseded(
     world: &dyn World,
     id: &JobId,
@@ -122,7 +122,8 @@ pub(super) async fn is_superseded(
     };
     for planned in plan.jobs.iter().filter(|it| it.deployment) {
         let job = world.of_key(job_key(owner, push, &planned.name)).await?;
-        if job.is_some_and(|it| it.error.as_deref() == Some(SUPERSEDED)) {
+        let reason = job.as_ref().and_then(|it| it.error.as_deref());
+        if matches!(reason, Some(SUPERSEDED | BRANCH_DELETED)) {
             return Ok(true);
         }
     }

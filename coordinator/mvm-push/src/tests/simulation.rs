@@ -33,9 +33,9 @@ const EVENTS: [&str; 18] = [
     "a released target",
 ];
 
-/// A list that still shows a removed commit, and a return to a commit whose jobs a task cancelled
-/// before it crashed. A change of the draws changes what they cover.
-const RARE_SEEDS: [u64; 2] = [1166, 5173];
+/// A list that still shows a removed commit, and two returns to a commit whose jobs a task
+/// cancelled before it failed. A change of the draws changes what they cover.
+const RARE_SEEDS: [u64; 3] = [1166, 5173, 5954];
 
 /// More by hand: `MVM_PUSH_SEEDS=0..5000 cargo test -p mvm-push whatever_happens`. With one seed,
 /// everything is logged.
