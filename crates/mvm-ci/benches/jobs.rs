@@ -10,6 +10,7 @@
 // The lines are this program's output, and a measurement that cannot be made ends it.
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
+#[expect(dead_code, reason = "the tests use more of it")]
 #[path = "../tests/support/gitea.rs"]
 mod gitea;
 #[path = "../../../coordinator/mvm-node-core/tests/support/ports.rs"]
