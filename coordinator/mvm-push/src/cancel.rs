@@ -1,6 +1,6 @@
-//! Cancels the jobs of commits that a ref has left.
+//! The reasons of cancelled jobs, and the cancellation for commits that a ref has left.
 
-use mvm_queue_core::Job;
+use mvm_queue_core::{Job, JobState, generic};
 
 use crate::{
     Push, World,
@@ -11,6 +11,15 @@ use crate::{
 pub(crate) const SUPERSEDED: &str = "superseded by a newer push";
 pub(crate) const BRANCH_DELETED: &str = "the branch was deleted";
 pub(crate) const TAG_DELETED: &str = "the tag was deleted";
+/// Begins the error of a skipped job. It is stored, and they are recognised by it.
+pub(crate) const SKIPPED: &str = "skipped: none of its paths changed since ";
+
+/// Returns whether a job was skipped because of its `paths`.
+pub fn is_skipped<J>(job: &generic::Job<J>) -> bool {
+    job.state == JobState::Cancelled
+        && job.finished_at_ms == Some(job.created_at_ms)
+        && job.error.as_ref().is_some_and(|it| it.starts_with(SKIPPED))
+}
 
 /// A newer push spares deployments and their prerequisites. A deletion, or a move of a tag,
 /// withdraws the commit, and spares only the deployments that have begun. So does a force push, for

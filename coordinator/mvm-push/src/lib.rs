@@ -57,6 +57,7 @@ mod world;
 
 pub use self::{
     accept::accept,
+    cancel::is_skipped,
     deployed::{Deployed, Deployment, deployed},
     drill::DRILL,
     heads::suspend_tags,
@@ -73,7 +74,6 @@ pub use self::{
     rerun::{Requested, RerunError, rerun, rerun_result, retry},
     results::{failed_dependency, is_unknown},
     schedules::Schedules,
-    skips::is_skipped,
     status::Status,
     suggestion::nearest,
     task::{Check, NOT_STARTED, Task, Turn, no_host_cause},

@@ -7,27 +7,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mvm_queue_core::{Job, JobId, JobState, Lookup, generic};
+use mvm_queue_core::{Job, JobId, JobState, Lookup};
 
 use crate::{
     Push, TASK_KIND, World,
+    cancel::{SKIPPED, is_skipped},
     keys::{name_of, ref_key, revision_of},
     plan::Plan,
     repository::{PlannedJob, Repository},
     results::violation,
 };
 
-/// Begins the error of a skipped job. It is stored, and they are recognised by it.
-const SKIPPED: &str = "skipped: none of its paths changed since ";
 /// Each push has all of its ref's jobs, so their last runs are among the latest few.
 const SEARCHED_MAX: usize = 256;
-
-/// Returns whether a job was skipped because of its `paths`.
-pub fn is_skipped<J>(job: &generic::Job<J>) -> bool {
-    job.state == JobState::Cancelled
-        && job.finished_at_ms == Some(job.created_at_ms)
-        && job.error.as_ref().is_some_and(|it| it.starts_with(SKIPPED))
-}
 
 /// Returns the jobs to skip, each with its reason.
 pub(crate) async fn skips<'a>(
