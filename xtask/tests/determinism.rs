@@ -15,7 +15,7 @@ const SIMULATED: [&str; 5] = [
 ];
 
 /// Files and folders of those that are exempt, with the reason.
-const ON_HOST: [(&str, &str); 15] = [
+const ON_HOST: [(&str, &str); 16] = [
     (
         "lab/mvm-lab-core/src/inputs/run.rs",
         "it compares the times of the host's files",
@@ -67,6 +67,7 @@ const ON_HOST: [(&str, &str); 15] = [
         "lab/mvm-workload-core/src/checker.rs",
         "it runs within `blocking`",
     ),
+    ("lab/mvm-workload-core/src/pool/solo/check.rs", "the same"),
 ];
 
 /// Returns the rules that a source breaks, outside its tests.

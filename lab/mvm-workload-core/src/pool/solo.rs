@@ -1,19 +1,17 @@
 //! The trial of a user's model: one client runs alone, before any fault. With neither concurrency
 //! nor faults, a wrong result is as likely to be the model's as the system's.
 
+mod check;
+
 use std::time::Duration;
 
-use mvm_check_core::checkers::{
-    Limits, Validity, analyze,
-    custom::{Falsified, falsify},
-};
 use mvm_clock::Instant;
 use mvm_text::{duration::show, quoted};
 use mvm_verdict::{Code, Evidence};
 
+use self::check::examine;
 use super::{ClientPool, PoolState, check_timeout, launcher::is_unsupported};
 use crate::{
-    checker::HistorySnapshot,
     generator::Invocation,
     protocol::{Answer, Completion},
 };
@@ -149,39 +147,4 @@ impl ClientPool<'_> {
             has_read = self.read_all(began, allowed) => has_read,
         }
     }
-}
-
-/// Requires the history to be valid, and one with a false result not to be.
-fn examine(snapshot: HistorySnapshot, is_complete: bool, limit: Duration) -> Result<(), Evidence> {
-    let began = std::time::Instant::now();
-    let left = || limit.saturating_sub(began.elapsed());
-    let limits = Limits::new(&left);
-    let unchecked = |why: String| Evidence::new(Code::Unchecked, why);
-    let (history, settings) = (snapshot.into_parts()).map_err(|it| unchecked(it.to_string()))?;
-    let analysis = analyze(&history, &settings, &limits).map_err(|it| unchecked(it.to_string()))?;
-    match analysis.validity() {
-        Validity::Invalid => {
-            let summary = analysis.summary();
-            let why = format!(
-                "either the model or the system and its client are wrong: with one client and no \
-                 fault, {summary}"
-            );
-            return Err(Evidence {
-                details: analysis.explanation(),
-                ..Evidence::new(Code::ModelDisagrees, why)
-            });
-        }
-        _ if !is_complete => return Ok(()),
-        Validity::Unknown => return Err(unchecked(analysis.summary())),
-        Validity::Valid => {}
-    }
-    let why = match falsify(&history, &settings, &limits) {
-        Falsified::Rejected => return Ok(()),
-        Falsified::Accepted(count) => format!("it accepts each of {count} false results"),
-        Falsified::Constant => {
-            "each operation always had the same result; also draw some that are refused".to_owned()
-        }
-    };
-    let why = format!("the model or checker tests nothing: {why}");
-    Err(Evidence::new(Code::NothingTested, why))
 }
