@@ -457,7 +457,7 @@ def annotate(message: str, title: str, file: str = "", line: str = "", level: st
 
 
 def make_archive(folders: list[Path], results: Path) -> Path:
-    """One archive of these folders: machines can make files there that an artifact cannot have."""
+    """One archive of these directories: machines can make files there that an artifact cannot have."""
     archive = results / f"{results.name}.tar.gz"
     names = [folder.name for folder in folders]
     options = ["--ignore-failed-read"]

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 /// Banned phrases, which match whole words in any case, and what to write instead.
-const BANNED: [(&[&str], &str); 18] = [
+const BANNED: [(&[&str], &str); 20] = [
     (
         &["promise", "promises", "promised"],
         "consistency model, guarantee",
@@ -51,6 +51,8 @@ const BANNED: [(&[&str], &str); 18] = [
     (&["translator"], "emulator"),
     (&["how often"], "how many times, interval"),
     (&["millionths"], "ppm"),
+    (&["processors", "one processor", "processor time"], "CPU"),
+    (&["folders", "a folder", "the folder"], "directory"),
     (&["mend", "mends", "mended"], "fix"),
     (
         &["nobody", "somebody", "whoever", "lest"],
@@ -59,7 +61,12 @@ const BANNED: [(&[&str], &str); 18] = [
 ];
 
 /// Exceptions: a file, a part of the string or line that has the phrase, and the reason.
-const ALLOWED: [(&str, &str, &str); 6] = [
+const ALLOWED: [(&str, &str, &str); 7] = [
+    (
+        "lab/mvm-machine-core/src/debian/recipe.rs",
+        "Folders",
+        "a comment in a script; a change would rebuild every cached image",
+    ),
     ("docs/network.md", "[\"cards\"]", "a released JSON key"),
     (
         "lab/mvm-report/src/bands/version1.rs",
@@ -448,7 +455,10 @@ fn comments_are_plain_and_fit_in_100_columns() {
             // A schema keeps the line breaks of its descriptions.
             let may_be_wide = line.contains("///") && source.contains("JsonSchema");
             let is_wide = line.chars().count() > 100 && !may_be_wide;
-            if is_wide || !banned(&without_code(line)).is_empty() {
+            // Comments may follow the names in the code, which has `folder` and `processor`.
+            let mut found = banned(&without_code(line));
+            found.retain(|(_, instead)| !["directory", "CPU"].contains(instead));
+            if is_wide || !found.is_empty() {
                 complaints.push(format!("{}:{number}: {line}", file.display()));
             }
         }

@@ -309,7 +309,7 @@ pub struct DemoArgs {
 #[derive(Debug, Args)]
 pub struct TestArgs {
     /// Tests to run: directories, topology or compose files, or names of scenarios [default: the
-    /// built-in regression scenarios]
+    /// built-in scenarios]
     ///
     /// A test is a directory with topology.toml and test.py, or NAME.toml with NAME.py beside it. A
     /// topology with a workload needs no script, and neither does a compose file or a directory
@@ -324,11 +324,11 @@ pub struct TestArgs {
     /// If no test is selected, it lists all scenarios.
     #[arg(long)]
     pub list: bool,
-    /// Runs only tests whose name contains this string; searches the regression scenarios if none
+    /// Runs only tests whose name contains this string; searches the built-in scenarios if none
     /// is named
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
-    /// Number of parallel runs or episodes [default: half as many as there are processors]
+    /// Number of parallel runs or episodes [default: half of the CPUs]
     ///
     /// The longest start first. Without this flag, a deterministic hunt uses all CPUs, as far as
     /// memory allows.
@@ -499,7 +499,7 @@ fn serve_help() -> String {
 
 fn exit_codes() -> String {
     format!(
-        "{}\n\n`mvm-ci job --help` has the exit codes of job, schedule and cluster; `mvm-ci flow --help` those of flow; `check`, `explain`, `run`, `shrink` and `worker` have their own, too.",
+        "{}\n\n`mvm-ci job --help` has the exit codes of job, schedule and cluster; `mvm-ci flow --help` those of flow; `check`, `explain`, `merge`, `regress`, `run`, `shrink` and `worker` have their own, too.",
         codes(EXIT_CODES)
     )
 }

@@ -66,7 +66,7 @@ pub(crate) const JOB_FILE_EXIT_CODES: &[(u8, &str)] = &[
     ),
     (
         UNKNOWN,
-        "unknown: the VM did not start or was lost; see `mvm-ci doctor`",
+        "unknown: the machine did not start or was lost; see `mvm-ci doctor`",
     ),
     (
         UNFIT,

@@ -153,7 +153,7 @@ fn cpus(reader: &mut Reader, node: &Node, key: &str) -> Option<f64> {
             .filter(|cpus: &f64| cpus.is_finite() && *cpus >= 0.0)
     };
     reader
-        .parsed(node, key, "a number of processors such as 0.5 or 2", parse)
+        .parsed(node, key, "a number of CPUs such as 0.5 or 2", parse)
         .filter(|cpus| *cpus > 0.0)
 }
 

@@ -57,7 +57,7 @@ pub enum Fault {
         #[schemars(with = "f64")]
         every: Duration,
     },
-    /// Limits the machine to a share of one processor, from 0.01 to 1 (no limit).
+    /// Limits the machine to a share of one CPU, from 0.01 to 1 (no limit).
     CpuLimit { machine: String, limit: f64 },
     /// Takes `mib` MiB of memory from the machine's programs.
     MemoryPressure { machine: String, mib: u32 },

@@ -85,7 +85,7 @@ kinds! {
     Hang = "hang",
     /// Make clocks jump or drift
     Clock = "clock",
-    /// Limit the processor time of machines
+    /// Limit the CPU time of machines
     Cpu = "cpu",
     /// Delay the requests of disks
     SlowDisk = "slow-disk",

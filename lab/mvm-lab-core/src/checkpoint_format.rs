@@ -108,7 +108,7 @@ impl CheckpointManifest {
             return Err("a different accelerator");
         }
         if self.qemu != environment.qemu_key() {
-            return Err("a different QEMU or processor");
+            return Err("a different QEMU or CPU");
         }
         Ok(())
     }

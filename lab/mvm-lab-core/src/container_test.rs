@@ -208,7 +208,7 @@ async fn wait(
         run.note(format!("{} does not run again", machine.name()))
     } else if readiness == Readiness::Completed && !config.is_one_shot {
         run.note(format!(
-            "{} {readiness}, and is taken for one-shot (a port or a healthcheck overrides this)",
+            "{} {readiness}, and is taken for `one_shot` (a port or a healthcheck overrides this)",
             machine.name()
         ))
     } else {

@@ -149,7 +149,7 @@ pub enum TopologyError {
         bad: Box<BadWord>,
     },
     /// The number of CPUs is out of range.
-    #[error("machine {name} has {cpus} processors; it must have 1 to {CPUS_MAX}")]
+    #[error("machine {name} has {cpus} CPUs; it must have 1 to {CPUS_MAX}")]
     BadCpus {
         /// The machine.
         name: String,

@@ -62,8 +62,8 @@ async fn operations(
         let normal = per_operation(runner, program, &[], "31s").await?;
         let stepped = per_operation(runner, program, &["--deterministic"], "6s").await?;
         samples.extend([
-            sample("processor time per operation, normal", "ms", normal),
-            sample("processor time per operation, deterministic", "ms", stepped),
+            sample("CPU time per operation, normal", "ms", normal),
+            sample("CPU time per operation, deterministic", "ms", stepped),
             Sample {
                 at_most: Some(2.0),
                 ..sample("deterministic, relative to normal", "x", stepped / normal)

@@ -223,7 +223,7 @@ pub struct ReplayRunArgs {
     /// `latest` takes it from --runs
     #[arg(value_name = "RUN", default_value = LATEST)]
     pub folder: PathBuf,
-    /// Path of the test, if the run was on another host [default: the recorded path]
+    /// Uses today's files of the test at this path [default: the run's recorded inputs]
     #[arg(long, value_name = "DIR")]
     pub test: Option<PathBuf>,
     /// Writes every event to standard output as a line of JSON

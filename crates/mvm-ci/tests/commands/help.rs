@@ -72,8 +72,13 @@ fn hunt_leads_to_test() {
 
 #[test]
 fn help_tells_every_flag() {
-    let check =
-        |arguments: &[&str], expected: Expect| expected.assert_eq(&said(program(arguments)));
+    let check = |arguments: &[&str], expected: Expect| {
+        let text = said(program(arguments));
+        // Editors remove the indentation that clap gives to empty lines.
+        expected.assert_eq(&String::from_iter(
+            text.lines().flat_map(|line| [line.trim_end(), "\n"]),
+        ));
+    };
     check(
         &["job", "--help"],
         expect![[r#"
@@ -477,8 +482,8 @@ fn help_tells_every_flag() {
                      `latest` takes it from --runs [default: latest]
 
             Options:
-                  --test <DIR>                 Path of the test, if the run was on another host [default: the
-                                               recorded path]
+                  --test <DIR>                 Uses today's files of the test at this path [default: the run's
+                                               recorded inputs]
                   --json                       Writes every event to standard output as a line of JSON
                   --cold                       Boots every machine from scratch instead of using snapshots and
                                                checkpoints

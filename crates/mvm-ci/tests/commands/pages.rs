@@ -57,6 +57,7 @@ fn every_command_of_the_pages_is_understood() {
         .map(|entry| entry.unwrap().path());
     let pages = docs.filter(|path| path.is_file());
     let folder = tempfile::tempdir().unwrap();
+    let model = root.join("lab/mvm-workload-core/benches/register.py");
     let mut count = 0;
     for path in pages.chain([root.join("README.md")]) {
         let page = fs::read_to_string(&path).unwrap();
@@ -68,6 +69,8 @@ fn every_command_of_the_pages_is_understood() {
                 "mvm-ci() {{ printf '%s\\n' mvm-ci \"$@\" >&3; }}\nexec 3>&1 >/dev/null\n{line}"
             );
             let words = output(&mut shell(folder.path(), &script)).unwrap();
+            // A model is loaded with its flag, so it must exist.
+            let words = words.replace("\nmodel.py\n", &format!("\n{}\n", model.display()));
             if let Err(error) = Cli::command().try_get_matches_from(words.lines()) {
                 panic!("{}: {line}\n{error}", path.display());
             }

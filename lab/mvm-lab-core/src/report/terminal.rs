@@ -62,7 +62,7 @@ impl TerminalReporter {
                 scenario, command, ..
             } => {
                 self.command.clone_from(command);
-                self.line(&format!("scenario {scenario}"));
+                self.line(&format!("test {scenario}"));
             }
             Event::Environment {
                 qemu,

@@ -203,7 +203,7 @@ pub(super) fn python(view: &HostView, distribution: &Distribution) -> Finding {
         necessity: Necessity::Advised,
         state,
         found,
-        without: "everything works but scenarios written as Python scripts".to_owned(),
+        without: "everything works but test scripts in Python".to_owned(),
         remedy: (state != State::Ok)
             .then(|| package("python3", "Python 3.9 or newer", distribution)),
     }

@@ -91,7 +91,7 @@ impl Brake {
         };
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let time = processor_time(&stat, clock_ticks_per_second());
-        time.ok_or_else(|| io::Error::other("/proc/PID/stat has no processor time"))
+        time.ok_or_else(|| io::Error::other("/proc/PID/stat has no CPU time"))
     }
 }
 

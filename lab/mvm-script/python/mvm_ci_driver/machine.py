@@ -253,7 +253,7 @@ class Machine:
     # Pressure
 
     def cpu(self, limit: float) -> Fault:
-        """Gives the machine at most this share of one processor, from 0.01 to 1; 1 means no limit."""
+        """Gives the machine at most this share of one CPU, from 0.01 to 1; 1 means no limit."""
         return self._inject("cpu_limit", limit=limit)
 
     def memory_pressure(self, mib: int) -> Fault:

@@ -295,7 +295,7 @@ fn what_makes_no_topology_is_found_at_its_line_and_key() {
     );
     check_refused(
         "[machines.node1]\nsegments = [1]\ncpus = 99\n",
-        "topology.toml:3: machines.node1.cpus: machine node1 has 99 processors; it must have 1 to 16",
+        "topology.toml:3: machines.node1.cpus: machine node1 has 99 CPUs; it must have 1 to 16",
     );
     check_refused(
         "[machines.node1]\nsegments = [\n  1,\n  0,\n]\n",

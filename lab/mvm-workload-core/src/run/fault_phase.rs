@@ -78,12 +78,13 @@ impl<'a> FaultPhase<'a> {
         if let Source::Replay { .. } = spec.request.source {
             nemesis.origin = Origin::Replay;
         }
-        let allowed = spec.faults.recovery.max(2 * first_start);
+        let mut recovery = Recovery::new(traffic, machines, operator, spec.faults.recovery);
+        recovery.allow_for(first_start);
         Ok(FaultPhase {
             run,
             spec,
             traffic,
-            recovery: Recovery::new(traffic, machines, operator, allowed),
+            recovery,
             nemesis,
             episode: None,
             early_end: None,
@@ -481,7 +482,7 @@ impl<'a> FaultPhase<'a> {
                 }
                 if let Some(limit) = state.throttle.lowest {
                     let text = format!(
-                        "latency neared the timeout, so concurrency fell to {limit} for each server (`clients` sets where it starts)"
+                        "latency neared the timeout, so concurrency fell to {limit} for each server (in a single run, `clients` overrides this)"
                     );
                     self.run.note(text.clone());
                     self.gaps

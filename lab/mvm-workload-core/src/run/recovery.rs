@@ -72,6 +72,17 @@ impl<'a> Recovery<'a> {
         }
     }
 
+    /// Raises the limit to twice the time that a start, a failover or a recovery has taken.
+    pub(super) fn allow_for(&mut self, taken: Duration) {
+        if 2 * taken > self.allowed {
+            self.allowed = 2 * taken;
+            self.run.note(format!(
+                "the system is slow, so a recovery may take {} (a larger faults.recovery overrides this)",
+                show(round(self.allowed))
+            ));
+        }
+    }
+
     /// Returns the machines that are not awaited: the damaged ones, and those that the topology
     /// allows to stay down.
     pub(super) fn excused(&self) -> Vec<String> {
@@ -114,7 +125,7 @@ impl<'a> Recovery<'a> {
             return Err(unavailability.explain().await);
         }
         if !self.traffic.is_decided() {
-            self.allowed = self.allowed.max(2 * self.healed.elapsed());
+            self.allow_for(self.healed.elapsed());
             // If it fails, the service is reported as down.
             let _ = self.supervisor.restart().await;
             self.missing = self.await_services().await;
@@ -130,7 +141,7 @@ impl<'a> Recovery<'a> {
             .machines
             .longest_restart()
             .max(failovers.longest().unwrap_or_default());
-        self.allowed = self.allowed.max(2 * slowest);
+        self.allow_for(slowest);
         if !self.operator.is_idle() {
             self.finish_operations().await?;
         }

@@ -18,7 +18,7 @@ pub(super) fn scenarios(json: bool) -> CommandResult<ExitCode> {
         ("example", "Examples:", Vec::from(examples)),
         (
             "regression",
-            "Regression scenarios of mvm-ci, which run if no test is named:",
+            "Scenarios of mvm-ci, which run if no test is named:",
             own.collect(),
         ),
     ];

@@ -227,10 +227,7 @@ fn a_check_that_times_out_without_processor_time_is_unknown() {
            test: 'while :; do :; done',
            timeout: 1s, interval: 27s, retries: 1 } } }",
     );
-    assert_has(
-        &project.check(&["test", "."], 3),
-        &["lacked processor time"],
-    );
+    assert_has(&project.check(&["test", "."], 3), &["lacked CPU time"]);
 }
 
 #[test]

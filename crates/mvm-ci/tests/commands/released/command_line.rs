@@ -16,11 +16,13 @@ const LAST_HELP: &str =
 const DEFAULT_CHANGED: [&str; 2] = ["log", "test"];
 
 /// Placeholders and descriptions of defaults that have other words now. No command line has them.
-const REWORDED: [(&str, &str); 4] = [
+const REWORDED: [(&str, &str); 6] = [
     ("[SCENARIOS]", "[TESTS]"),
     ("<RUN_FOLDER>", "<RUN>"),
     ("<FOLDER>", "<DIR>"),
     ("current folder", "current directory"),
+    ("regression scenarios", "scenarios"),
+    ("half as many as there are processors", "half of the CPUs"),
 ];
 
 #[test]
@@ -87,14 +89,15 @@ fn what_a_command_takes_no_more_is_noticed() {
     assert_eq!(lost(HELP, changed), expected);
 }
 
+fn reworded(text: &str) -> String {
+    let reword = |text: String, (then, now): &(&str, &str)| text.replace(then, now);
+    REWORDED.iter().fold(text.to_owned(), reword)
+}
+
 /// What a release took, and this command line does not, or takes otherwise.
 fn lost(released: &str, mut program: Command) -> Vec<String> {
     program.build();
-    let released = REWORDED
-        .iter()
-        .fold(released.to_owned(), |help, &(then, now)| {
-            help.replace(then, now)
-        });
+    let released = reworded(released);
     let mut lost = Vec::new();
     for section in released.split("## ").skip(1) {
         let (title, help) = section.split_once('\n').unwrap();
@@ -216,7 +219,7 @@ impl Told<'_> {
         if let Some(value) = values_then.find(is_gone) {
             return Some(format!("{value} is no value"));
         }
-        let about = self.about.join(" ");
+        let about = reworded(&self.about.join(" "));
         if let Some(variable) = bracketed(&about, "env")
             && now.get_env() != Some(OsStr::new(variable.trim_end_matches('=')))
         {

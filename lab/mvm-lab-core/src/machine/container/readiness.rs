@@ -261,7 +261,7 @@ impl Machine {
                 return Err(match seen.failure {
                     Some(failure) if failure.was_starved => {
                         let mut error = self.timeout_error(&watch, goal, &failure.description);
-                        let why = "its machine lacked processor time; use a quieter host, more \
+                        let why = "its machine lacked CPU time; use a quieter host, more \
                                    cpus, or a longer timeout";
                         error.doubts.retain(|doubt| doubt.code != Code::MachineBusy);
                         error
