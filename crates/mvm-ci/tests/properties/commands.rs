@@ -136,8 +136,10 @@ fn a_checker_must_still_work_after_the_recovery() {
         ("exit", 3, "the checker has exited"),
         (get, 0, "passed"),
     ] {
+        // If it ends before the recovery, it is started again, and must not report a late result.
         let script = format!(
-            r#"echo '{{"antithesis_assert": {{"message": "v", "assert_type": "always",' \
+            r#"mkdir /tmp/started 2>/dev/null || exit 0
+            echo '{{"antithesis_assert": {{"message": "v", "assert_type": "always",' \
                 '"hit": true, "condition": true}}}}' >>sdk.jsonl
             httpd -p 81 -h /etc; while sleep 1; do {work}; done"#
         );

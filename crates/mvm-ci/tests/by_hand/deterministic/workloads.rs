@@ -91,7 +91,8 @@ fn shrinking_an_older_run_falls_back_to_its_recorded_faults() {
     test.expect("replay", 1, EXACT);
 
     test.write("client.sh", &CLIENT.replace("values=() ", ""));
-    test.expect(&format!("shrink {}", ran.name()), 3, "did not fail again");
+    let command = format!("shrink {} --test .", ran.name());
+    test.expect(&command, 3, "did not fail again");
 }
 
 #[test]
