@@ -386,7 +386,7 @@ fn the_table_is_aligned_and_tells_the_remedy() {
         apt tools      ok       ROOT/bin/apt-get
         memory         ok       8192 MiB free
         Python         missing  no python3 in PATH
-                                optional: without it, everything works but scenarios written as Python scripts
+                                optional: without it, everything works but test scripts in Python
                                 to get it: apt-get install --no-install-recommends python3
         Debian images  missing  no sqfstar in PATH
                                 optional: without it, machines with Debian and systemd do not boot unless their image is in the cache
