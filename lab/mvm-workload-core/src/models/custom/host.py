@@ -87,7 +87,8 @@ def matches(expected: Any, actual: Any) -> bool:
     if type(expected) is int and expected not in INTEGERS:
         return actual in (str(expected), float(expected))
     if expected is None or isinstance(expected, (int, float, str)):
-        return bool(expected == actual)
+        # In Python, True equals 1.
+        return bool(expected == actual) and isinstance(expected, bool) == isinstance(actual, bool)
     if expected is ...:
         return True
     if isinstance(expected, dict):

@@ -109,6 +109,9 @@ fn results_and_unknown_outcomes_are_checked() {
             "valid: ",
         ),
         ("fail book [1,7] null; ok bookings null [[1,7]]", "invalid"),
+        ("ok book [1,7] 1", "return 1: the model returns true"),
+        ("ok book [1,7] true; ok bookings null [[true,7]]", "invalid"),
+        ("ok book [1,7] true; ok bookings null [[1.0,7]]", "valid: "),
         (
             "info book [1,7] null; ok cancel 1 true; ok cancel 1 true",
             "invalid",
