@@ -106,8 +106,12 @@ async fn run_attempt(
         sandbox.print_service_logs().await;
     }
     let status = status?;
+    let mut ending = ending(status, attempt, commit);
+    if matches!(ending, Ending::Succeeded { .. }) {
+        ending = sandbox.service_failure().await.unwrap_or(ending);
+    }
     // The result stands even if this process is killed while it saves files.
-    record(folder, &ending(status, attempt, commit))?;
+    record(folder, &ending)?;
     until_read(std::io::stdout());
     let cancelled = async {
         terminations.recv().await;

@@ -35,7 +35,7 @@ async fn watch(logs: &Path, reserve_mib: u32) -> SandboxError {
         }
         if used_bytes(logs) >> 20 > LOGS_MIB_MAX {
             return SandboxError::Invalid(format!(
-                "the machine wrote more than {LOGS_MIB_MAX} MiB to its console, or its services to their logs"
+                "the machine wrote more than {LOGS_MIB_MAX} MiB to its console"
             ));
         }
         ticks.tick().await;

@@ -59,6 +59,7 @@ mod machine_key;
 mod replay;
 mod reseeding;
 mod scheduler_times;
+mod service_log;
 mod wall_time;
 
 pub use cluster_test::test_cluster;

@@ -4,8 +4,7 @@
 //! a fork follows it again from the end of its log.
 
 use std::{
-    fs::File,
-    io::{self, Write},
+    io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -25,6 +24,7 @@ use crate::{
     activity::Activity,
     event::{Event, Line, Recorder, ServiceState},
     journal::JournalForwarder,
+    service_log::ServiceLog,
 };
 
 /// An error from an operation on a service.
@@ -80,6 +80,8 @@ pub(crate) struct ServiceContext {
     pub(crate) console: Console,
     /// Whether the service is the machine's journal, whose lines are the console's own.
     pub(crate) is_journal: bool,
+    /// Whether the machine is not trusted. Only the end of its output is kept, and only in the log.
+    pub(crate) is_sandbox: bool,
 }
 
 impl ServiceContext {
@@ -138,7 +140,8 @@ impl Service {
                 service: name.to_owned(),
                 source,
             })?;
-        let log = open_log(&place.log, name)?;
+        let log = ServiceLog::open(&place.log, place.is_sandbox);
+        let log = log.map_err(log_error(&place.log, name))?;
         let forwarder = if place.is_journal {
             let opened = JournalForwarder::open(place.console.clone()).await;
             Some(opened.map_err(log_error(place.console.path(), name))?)
@@ -271,11 +274,6 @@ impl Drop for Service {
     }
 }
 
-fn open_log(path: &Path, service: &str) -> Result<File, ServiceError> {
-    let opened = File::options().create(true).append(true).open(path);
-    opened.map_err(log_error(path, service))
-}
-
 fn log_error(path: &Path, service: &str) -> impl FnOnce(io::Error) -> ServiceError {
     |source| ServiceError::Log {
         service: service.to_owned(),
@@ -289,7 +287,7 @@ async fn log_output(
     place: ServiceContext,
     service: String,
     mut followed: FollowedService,
-    mut log: File,
+    mut log: ServiceLog,
     forwarder: Option<JournalForwarder>,
     publish: EndPublisher,
 ) -> u64 {
@@ -349,7 +347,7 @@ impl LineForwarder<'_> {
         if let Some(forwarder) = &mut self.forwarder {
             return forwarder.forward(lines).await;
         }
-        if !lines.is_empty() {
+        if !lines.is_empty() && !self.place.is_sandbox {
             self.place.console.note(lines);
         }
         for text in lines {
@@ -378,7 +376,7 @@ impl LineForwarder<'_> {
 
 async fn copy(
     followed: &mut FollowedService,
-    log: &mut File,
+    log: &mut ServiceLog,
     lines: &mut LineForwarder<'_>,
 ) -> Result<Option<ExitStatus>, AgentError> {
     let mut ended = None;
@@ -389,9 +387,9 @@ async fn copy(
                 let missing = offset.saturating_sub(expected);
                 if missing > 0 {
                     let gap = format!("\n[{missing} bytes of output were dropped]\n");
-                    write(log, gap.as_bytes());
+                    log.write(gap.as_bytes());
                 }
-                write(log, &bytes);
+                log.write(&bytes);
                 lines.push(&bytes).await;
                 expected = offset + bytes.len() as u64;
             }
@@ -399,10 +397,4 @@ async fn copy(
         }
     }
     Ok(ended)
-}
-
-fn write(log: &mut File, bytes: &[u8]) {
-    if let Err(error) = log.write_all(bytes) {
-        tracing::warn!(%error, "could not write a service's log");
-    }
 }

@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::future::try_join_all;
 use mvm_clock::timeout;
-use mvm_job_core::Service;
+use mvm_job_core::{Service, order::Ending};
 use mvm_lab_core::machine::{Machine, MachineError};
 use mvm_text::duration::show;
 use mvm_topology::{Container, HealthOverrides, Hook, MachineConfig};
@@ -21,7 +21,8 @@ use crate::output::print_status;
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_BYTES_MAX: usize = 4 << 10;
-/// The job's output gets so much of the ends of all logs.
+/// The job's output gets so much of the ends of all logs. The lab keeps more of each, so a line
+/// that it has cut is not among it.
 const LOG_BYTES_MAX: u64 = 256 << 10;
 
 /// `service` has its secrets among its variables.
@@ -107,6 +108,26 @@ impl Sandbox {
                 print_lines(machine, &bytes[..bytes.len().min(CHECK_BYTES_MAX)]);
             }
         }
+    }
+
+    /// Returns the result of a job whose command has succeeded, if a service has not lasted. One
+    /// that has exited with 0 was probably stopped by the command.
+    pub(crate) async fn service_failure(&self) -> Option<Ending> {
+        for machine in self.services() {
+            let name = machine.name();
+            let Some(end) = machine.service_ended(Container::SERVICE).await else {
+                continue;
+            };
+            if !machine.has_service_exited(Container::SERVICE).await {
+                return Some(Ending::Lost(format!("the machine of {name} has stopped")));
+            }
+            if !machine.has_service_succeeded(Container::SERVICE).await {
+                return Some(Ending::Failed(format!(
+                    "the command succeeded, but the service {name} failed meanwhile ({end})"
+                )));
+            }
+        }
+        None
     }
 
     /// Adds the end of each service's log to the job's output.

@@ -168,6 +168,7 @@ impl Machine {
             recorder: self.common.recorder.clone(),
             console: self.console(),
             is_journal: self.has_systemd() && name == JOURNAL,
+            is_sandbox: self.member().config.is_sandbox(),
         })
     }
 

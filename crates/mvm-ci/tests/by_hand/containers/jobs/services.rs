@@ -54,6 +54,36 @@ fn a_service_that_exits_fails_the_job_without_its_output_in_the_error() {
     }
 }
 
+/// The service runs `last_step` on request. The command waits until its port is closed, and a
+/// little longer, because it cannot see when the host learns of the exit.
+fn run_until_service_ends(ci: &Ci, last_step: &str, state: &str) -> (Value, String) {
+    let server = format!(
+        "mkdir /tmp/www; touch /tmp/www/index.html; httpd -h /tmp/www; touch /tmp/ready
+         nc -l -p 9 </dev/null; {last_step}"
+    );
+    let script = "until nc web 9 </dev/null; do sleep 0.1; done
+                  while wget -qO- http://web/; do sleep 0.1; done; sleep 3";
+    let id = ci.submit_fields(with_service(ci, &server), script);
+    let output = ci.ends(&id, state);
+    (ci.show(&id)["job"]["error"].clone(), output)
+}
+
+#[test]
+fn a_service_that_crashes_fails_a_job_whose_command_succeeds() {
+    let ci = ci();
+    let (error, _) = run_until_service_ends(&ci, "exit 3", "failed");
+    assert_has(&error.to_string(), &["the service web failed meanwhile"]);
+    run_until_service_ends(&ci, "exit 0", "completed");
+}
+
+#[test]
+fn a_service_that_logs_much_does_not_fail_the_job() {
+    let flood = "head -c 1000 /dev/zero | tr '\\0' x >/tmp/line
+                 yes $(cat /tmp/line) | head -n 80000; echo last words";
+    let (_, output) = run_until_service_ends(&ci(), flood, "completed");
+    assert_has(&output, &["only its last 256 KiB", "web | last words"]);
+}
+
 #[test]
 fn a_service_that_is_unhealthy_or_has_no_command_fails_the_job() {
     let ci = ci();
