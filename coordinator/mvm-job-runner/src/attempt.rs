@@ -107,7 +107,8 @@ async fn run_attempt(
     }
     let status = status?;
     let mut ending = ending(status, attempt, commit);
-    if matches!(ending, Ending::Succeeded { .. }) {
+    // A deployment has had its effect, which later ones must know.
+    if matches!(ending, Ending::Succeeded { .. }) && !attempt.is_deployment {
         ending = sandbox.service_failure().await.unwrap_or(ending);
     }
     // The result stands even if this process is killed while it saves files.

@@ -60,6 +60,9 @@ pub enum ServiceError {
     },
 }
 
+/// The end of the line that stands for dropped output in a log. The lines around it may be cut.
+pub const GAP_ENDING: &str = " bytes of output were dropped]\n";
+
 /// `SIGTERM`'s number (signal(7)).
 const SIGTERM: i32 = 15;
 /// `SIGKILL`'s number.
@@ -386,7 +389,7 @@ async fn copy(
             ServiceEvent::Output { offset, bytes } => {
                 let missing = offset.saturating_sub(expected);
                 if missing > 0 {
-                    let gap = format!("\n[{missing} bytes of output were dropped]\n");
+                    let gap = format!("\n[{missing}{GAP_ENDING}");
                     log.write(gap.as_bytes());
                 }
                 log.write(&bytes);

@@ -3,14 +3,17 @@
 
 use std::{
     fs::File,
-    io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _},
+    io::{self, Read as _, Seek as _, SeekFrom, Write as _},
     time::Duration,
 };
 
 use futures_util::future::try_join_all;
 use mvm_clock::timeout;
 use mvm_job_core::{Service, order::Ending};
-use mvm_lab_core::machine::{Machine, MachineError};
+use mvm_lab_core::{
+    machine::{Machine, MachineError},
+    service::GAP_ENDING,
+};
 use mvm_text::duration::show;
 use mvm_topology::{Container, HealthOverrides, Hook, MachineConfig};
 
@@ -165,13 +168,26 @@ fn end_of_log(machine: &Machine, bytes_max: u64) -> io::Result<Vec<u8>> {
     );
     let omitted = log.metadata()?.len().saturating_sub(bytes_max);
     log.seek(SeekFrom::Start(omitted))?;
-    let mut end = BufReader::new(log.take(bytes_max));
+    log.take(bytes_max).read_to_end(&mut bytes)?;
     if omitted > 0 {
-        end.skip_until(b'\n')?;
         print_status(&format!("this is only its last {} KiB", bytes_max >> 10));
     }
-    end.read_to_end(&mut bytes)?;
-    Ok(bytes)
+    Ok(without_cut_lines(&bytes, omitted > 0))
+}
+
+/// Leaves out the lines beside a gap, because a secret that is cut would not be masked. A cut
+/// first line may be the rest of a gap's.
+fn without_cut_lines(bytes: &[u8], is_start_cut: bool) -> Vec<u8> {
+    let lines = Vec::from_iter(bytes.split_inclusive(|byte| *byte == b'\n'));
+    let is_gap = |index: usize| {
+        let line = lines.get(index);
+        line.is_some_and(|line| line.ends_with(GAP_ENDING.as_bytes())) || index == 0 && is_start_cut
+    };
+    let is_whole = |index: &usize| {
+        is_gap(*index) || !is_gap(index + 1) && !index.checked_sub(1).is_some_and(is_gap)
+    };
+    let kept = (usize::from(is_start_cut)..lines.len()).filter(is_whole);
+    Vec::from_iter(kept.map(|index| lines[index])).concat()
 }
 
 /// Prints whole lines only, because a secret that is cut would not be masked.
@@ -182,4 +198,22 @@ fn print_lines(machine: &Machine, bytes: &[u8]) {
     let text = Vec::from_iter(lines.flat_map(|line| [prefix.as_bytes(), line])).concat();
     // A write fails only if the worker is gone.
     let _ = io::stderr().write_all(&text);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_part_of_a_line_is_shown_wherever_the_end_of_a_log_begins() {
+        let log = format!("first\nkey: sec\n[9{GAP_ENDING}ret\nlast\n");
+        let shown = |start: usize| {
+            String::from_utf8(without_cut_lines(&log.as_bytes()[start..], start > 0)).unwrap()
+        };
+        assert_eq!(shown(0), format!("first\n[9{GAP_ENDING}last\n"));
+        for start in 1..log.len() {
+            let text = shown(start).replace(&format!("[9{GAP_ENDING}"), "");
+            assert!(["last\n", ""].contains(&text.as_str()), "{start}: {text}");
+        }
+    }
 }
