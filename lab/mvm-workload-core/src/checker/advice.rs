@@ -18,8 +18,7 @@ use crate::{
 
 const EMPTY_READS: &str = "no read ever returned a value; check that the client reads where it \
                            writes, and responds with the result in \"value\"";
-const REPEATS: &str = "the history is valid with at_least_once = true; set that if the system may \
-                       repeat events, and check that the client subscribes exactly at \"from\"";
+const REPEATS: &str = "the history is valid with at_least_once = true; set that if the system may";
 
 /// Returns the mistakes of a client that would explain a violation.
 pub(super) fn hints(
@@ -43,13 +42,18 @@ fn repeats_hint(
     settings: &Settings,
     limits: &Limits<'_>,
 ) -> Option<String> {
-    if contents != Contents::Stream || settings.at_least_once {
-        return None;
-    }
+    let repeats = match contents {
+        _ if settings.at_least_once => return None,
+        Contents::Queue => "deliver an element twice",
+        Contents::Stream => {
+            "repeat events, and check that the client subscribes exactly at \"from\""
+        }
+        _ => return None,
+    };
     let mut lenient = settings.clone();
     lenient.at_least_once = true;
     let validity = analyze(history, &lenient, limits).ok()?.validity();
-    (validity == Validity::Valid).then(|| REPEATS.to_owned())
+    (validity == Validity::Valid).then(|| format!("{REPEATS} {repeats}"))
 }
 
 /// Adds remarks to a result without an anomaly, or makes it unknown. A level without real time
@@ -80,7 +84,7 @@ pub(super) fn qualify_pass(
             .push(Evidence::new(Code::Note, text).about(violated.to_string()));
         checked.notes.push(format!(
             "to see what {level} allows in this history: \
-             mvm-ci check RUN_FOLDER --model {model} --consistency {violated}"
+             mvm-ci check RUN_DIRECTORY --model {model} --consistency {violated}"
         ));
     }
     if missed > 0 {

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use mvm_clock::timeout;
 use mvm_lab_core::{
     machine::{Machine, MachineError},
+    run_folder::shell_line,
     scenario::Run,
 };
 use mvm_text::listed;
@@ -43,6 +44,13 @@ async fn may_store(machine: &Machine, port: u16) -> Result<bool, MachineError> {
         return Ok(true);
     }
     // A server may open its files only for a moment, and they may be empty after the loss.
-    let files = machine.execute("find /data -type f | head -n 1").await?;
+    // Debian's packages keep them in a directory with their name.
+    let services = servers.iter().filter_map(|server| server.service.as_ref());
+    let units = services.filter_map(|name| name.strip_suffix(".service"));
+    let places = shell_line(&Vec::from_iter(
+        units.map(|name| format!("/var/lib/{name}")),
+    ));
+    let search = format!("find /data {places} -type f 2>/dev/null | head -n 1");
+    let files = machine.execute(&search).await?;
     Ok(!files.stdout.is_empty())
 }

@@ -129,6 +129,14 @@ fn a_queue_whose_dequeues_time_out_is_decided() {
 }
 
 #[test]
+fn a_second_delivery_names_the_key_that_allows_it() {
+    let test = Test::new(&TOPOLOGY.replace("register", "queue"), "pass");
+    let repeating = COLLECTIONS.replace("= items[:]", "= items * 2");
+    test.write("client.py", &repeating.replace("LOSSY", "False"));
+    test.expect("test . --seed 1", 1, "valid with at_least_once = true");
+}
+
+#[test]
 fn a_gap_over_acknowledged_events_needs_a_declared_retention() {
     for (rule, code) in [("", 1), ("[verdict]\nallow.stream-gap = true", 0)] {
         let test = Test::new(&(TOPOLOGY.replace("register", "stream") + rule), "pass");
