@@ -144,7 +144,7 @@ pub enum Command {
     Token(TokenCommand),
     /// Checks this host for the programs and features that mvm-ci needs
     Doctor(DoctorArgs),
-    /// Writes a test that passes as it is, to start from
+    /// Writes a working test to start from
     ///
     /// It overwrites nothing: if the directory already has a test or one of the files, no file is
     /// written.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use mvm_lab_core::scenario::{Run, Scenario, ScenarioFuture};
-use mvm_topology::{Definition, FileError, SCRIPT_FILE, Selection, TOPOLOGY_FILE, Topology};
+use mvm_topology::{Definition, FileError, Selection, Topology};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
@@ -23,8 +23,8 @@ pub enum ScriptError {
     Topology(#[from] FileError),
     /// There is no script beside the topology.
     #[error(
-        "could not find the script {path}: a test directory must have {TOPOLOGY_FILE} and {SCRIPT_FILE}, and \
-         NAME.toml must have NAME.py beside it", path = mvm_text::quoted(path.display()))]
+        "could not find the script {path}; the topology is valid, but a test also needs a script or a \
+         [workload]", path = mvm_text::quoted(path.display()))]
     NoScript {
         /// The expected path of the script.
         path: PathBuf,
@@ -46,7 +46,7 @@ pub struct ScriptTest {
 }
 
 impl ScriptTest {
-    /// Reads a test from a folder that has [`TOPOLOGY_FILE`] and [`SCRIPT_FILE`], or from
+    /// Reads a test from a folder that has `topology.toml` and `test.py`, or from
     /// `NAME.toml` with `NAME.py` beside it, and checks the script's syntax.
     ///
     /// # Errors
