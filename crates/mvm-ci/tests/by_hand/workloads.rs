@@ -49,6 +49,13 @@ for line in sys.stdin:
     print(json.dumps(answer), flush=True)
 "#;
 
+/// Makes a client that needs no server connect to its machine once, so that its runs can pass.
+pub(crate) fn connecting(client: &str) -> String {
+    let each_line = "for line in sys.stdin:\n";
+    let connect = r#"    if '"address"' in line: import json, socket; socket.socket().connect_ex(("127.0.0.1", int(json.loads(line)["value"]["address"].split(":")[1])))"#;
+    client.replace(each_line, &format!("{each_line}{connect}\n"))
+}
+
 /// Keeps the registers of [`CLIENT`] in a file.
 const SHARED: &str =
     "import dbm.dumb, shelve; values, count = shelve.Shelf(dbm.dumb.open('values')), 0";
@@ -67,8 +74,9 @@ impl Test {
     fn new(topology: &str, bug: &str) -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         fs::write(folder.path().join("topology.toml"), topology).unwrap();
-        fs::write(folder.path().join("client.py"), CLIENT.replace("BUG", bug)).unwrap();
-        Self(folder)
+        let test = Self(folder);
+        test.write("client.py", &CLIENT.replace("BUG", bug));
+        test
     }
 
     /// Runs a command in the test's folder, which must end with this code and print these words. Returns all that it printed.
@@ -99,7 +107,7 @@ impl Test {
     }
 
     fn write(&self, file: &str, text: &str) {
-        fs::write(self.0.path().join(file), text).unwrap();
+        fs::write(self.0.path().join(file), connecting(text)).unwrap();
     }
 
     /// Returns the events of a run whose names begin so.
@@ -116,6 +124,19 @@ impl Test {
     fn saved(&self, run: &str) -> Value {
         serde_json::from_str(&self.read(run, "workload.json")).unwrap()
     }
+}
+
+#[test]
+fn a_client_that_reaches_no_machine_does_not_pass() {
+    let test = Test::new(TOPOLOGY, "pass");
+    let client = CLIENT.replace("BUG", "pass");
+    fs::write(test.0.path().join("client.py"), client).unwrap();
+    let words = "no client connected to a machine";
+    test.expect("test .", 3, words);
+    test.expect("test . --for 1s --jobs 1", 3, words);
+    let rule = "[verdict]\nallow.nothing-tested = ['connections']";
+    test.write("topology.toml", &format!("{TOPOLOGY}{rule}"));
+    test.expect("test .", 0, words);
 }
 
 #[test]

@@ -43,13 +43,15 @@ time = "4s"
 
 /// Keeps its registers in memory, so that it passes whatever happens to the server.
 const CLIENT: &str = r#"
-import json, sys
+import json, socket, sys
 
 values = {}
 for line in sys.stdin:
     call = json.loads(line)
     f, key, value, answer = call["f"], call["key"], call["value"], {"type": "ok"}
-    if f == "leader":
+    if f == "open":
+        socket.socket().connect_ex(("127.0.0.1", int(value["address"].split(":")[1])))
+    elif f == "leader":
         answer = {"type": "fail", "error": "unsupported"}
     elif f == "read":
         answer["value"] = values.get(key)

@@ -42,7 +42,7 @@ pub(super) struct RunningCluster<'r> {
     pub(super) ready: Vec<String>,
     /// The inputs of the checkpoint that it was restored from.
     restored: Option<String>,
-    _ports: Vec<ClientPort>,
+    ports: Vec<ClientPort>,
 }
 
 impl<'r> RunningCluster<'r> {
@@ -53,6 +53,11 @@ impl<'r> RunningCluster<'r> {
         let started = RunningCluster::reach(run, spec, inputs, is_restored);
         run.step("start the cluster", started.map_err(errors::of_setup))
             .await
+    }
+
+    /// Returns whether any client has connected to a machine since the cluster has formed.
+    pub(super) fn was_reached(&self) -> bool {
+        self.ports.iter().any(ClientPort::is_used)
     }
 
     #[boxed]
@@ -82,7 +87,7 @@ impl<'r> RunningCluster<'r> {
         reset_sdk_seeds(run).await;
         let found = servers::find(run, spec, ClusterStage::Formed).await;
         let spec = &found.inspect_err(|_| run.forget_formed(&inputs))?;
-        let (addresses, _ports) = open_ports(run, spec, clients.as_ref())?;
+        let (addresses, ports) = open_ports(run, spec, clients.as_ref())?;
         let launcher = ClientLauncher::for_run(spec, addresses.clone(), run);
         if first_servers.is_some_and(|servers| servers != spec.machines) {
             let confirmed = launcher.confirm_one_data_set(spec.section.setup).await;
@@ -101,7 +106,7 @@ impl<'r> RunningCluster<'r> {
 
             ready,
             restored,
-            _ports,
+            ports,
         };
         if is_restored {
             cluster.ready = cluster.until_ready(spec).await?;

@@ -171,7 +171,7 @@ x-mvm-ci:
   workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 2s }
   faults: { recovery: 10s }",
     );
-    project.write("client.py", CLIENT);
+    project.write("client.py", &crate::workloads::connecting(CLIENT));
     assert_has(
         &project.check(&["test", ".", "--faults", "none"], 0),
         &["health checks"],
@@ -186,7 +186,7 @@ x-mvm-ci:
 #[test]
 fn a_restart_policy_hides_no_exit_from_a_workload() {
     let project = project("");
-    project.write("client.py", CLIENT);
+    project.write("client.py", &crate::workloads::connecting(CLIENT));
     project.write(
         "compose.yaml",
         "services:
@@ -233,7 +233,7 @@ fn a_check_that_times_out_without_processor_time_is_unknown() {
 #[test]
 fn a_check_of_a_damaged_member_is_excused() {
     let project = project("");
-    project.write("client.py", CLIENT);
+    project.write("client.py", &crate::workloads::connecting(CLIENT));
     // The check fails after any restart.
     project.write(
         "compose.yaml",

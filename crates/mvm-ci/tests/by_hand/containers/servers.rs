@@ -33,7 +33,7 @@ for line in sys.stdin:
 fn project(compose: &str) -> Project {
     let project = Project::new(&json!({}));
     project.write("compose.yaml", compose);
-    project.write("client.py", CLIENT);
+    project.write("client.py", &crate::workloads::connecting(CLIENT));
     project
 }
 

@@ -90,7 +90,7 @@ volumes: { v: {} }",
     let client = "import json, sys, uuid
 for line in sys.stdin:
     print(json.dumps({'type': 'ok', 'value': str(uuid.uuid4()) if 'generate' in line else None}))";
-    project.write("client.py", client);
+    project.write("client.py", &crate::workloads::connecting(client));
     let script = "start_all()
 n_1.wait_for_file('/counted')
 workload.run()

@@ -410,7 +410,8 @@ fn a_workload_runs_in_a_test_and_replays_without_it() {
         return;
     };
     project.write("workload.toml", crate::workloads::TOPOLOGY);
-    let client = |bug| project.write("client.py", &crate::workloads::CLIENT.replace("BUG", bug));
+    let source = crate::workloads::connecting(crate::workloads::CLIENT);
+    let client = |bug| project.write("client.py", &source.replace("BUG", bug));
     client("pass");
     let text = project.run("pytest -k 'test_workload or omitted'", 1);
     assert_has(&text, &["1 passed", "1 error", "[workload-not-run]"]);

@@ -39,7 +39,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// A port for clients. Dropping it closes the port and its connections.
 pub struct ClientPort {
     address: SocketAddr,
-    state: Arc<Watched<PortState>>,
+    route: Arc<Route>,
     _serving: JoinSet<()>,
 }
 
@@ -74,7 +74,12 @@ impl ClientPort {
 
     /// Returns its state, which is kept up to date.
     pub fn state(&self) -> Arc<Watched<PortState>> {
-        Arc::clone(&self.state)
+        Arc::clone(&self.route.state)
+    }
+
+    /// Returns whether a client has ever connected.
+    pub fn is_used(&self) -> bool {
+        self.route.is_used.load(Ordering::Relaxed)
     }
 }
 
@@ -109,18 +114,18 @@ impl Machine {
     }
 
     fn serve_clients(&self, listener: Listener, address: SocketAddr, port: u16) -> ClientPort {
-        let (state, mut serving) = (Arc::default(), JoinSet::new());
-        let route = Route {
+        let mut serving = JoinSet::new();
+        let route = Arc::new(Route {
             port,
             link: Arc::clone(&self.client_link),
-            state: Arc::clone(&state),
+            state: Arc::default(),
             is_used: AtomicBool::new(false),
             crowded: Notify::new(),
-        };
-        serving.spawn(Arc::new(route).serve(listener));
+        });
+        serving.spawn(Arc::clone(&route).serve(listener));
         ClientPort {
             address,
-            state,
+            route,
             _serving: serving,
         }
     }

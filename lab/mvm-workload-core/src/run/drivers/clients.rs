@@ -47,6 +47,8 @@ const LEADER_CHANGE_KINDS: [NemesisKind; 7] = {
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the recovery, for operations that have never succeeded.
 const SUCCESS_TIMEOUT: Duration = Duration::from_secs(5);
+const NO_CONNECTION: &str = "operations succeeded, but no client connected to a machine; a client \
+                             must use the address that it gets in \"open\"";
 
 /// Sets the system up, and continues as [`pipeline::run`].
 #[boxed]
@@ -203,6 +205,9 @@ impl Driver for ClientDriver<'_> {
             Some(_) => totals.summary(),
             None => totals.counts(),
         });
+        if totals.done > 0 && !self.cluster.was_reached() {
+            run.report(Evidence::new(Code::NothingTested, NO_CONNECTION).about("connections"));
+        }
         let (record, ending) = (&mut nemesis.record, *self.ending.lock());
         record.exercised = Some(totals);
 
