@@ -125,7 +125,11 @@ pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<Command
         biased;
         _ = interrupts.next() => Ok(Ending::Interrupted),
         () = tokio::time::sleep(arguments.time) => Ok(Ending::OutOfTime),
-        ended = explainer.search(&mut samples, &mut is_replayed) => ended,
+        ended = explainer.search(&mut samples, &mut is_replayed) => match ended {
+            // A branch that is starting may get the signal first.
+            Err(error) if error.exit_code() == INTERRUPTED => Ok(Ending::Interrupted),
+            ended => ended,
+        },
     };
     let ending = ended.as_ref().map_or(Ending::Error, |ending| *ending);
     // Without a branch, an earlier explanation stays.
