@@ -52,7 +52,7 @@ for line in sys.stdin:
 /// Makes a client that needs no server connect to its machine once, so that its runs can pass.
 pub(crate) fn connecting(client: &str) -> String {
     let each_line = "for line in sys.stdin:\n";
-    let connect = r#"    if '"address"' in line: import json, socket; socket.socket().connect_ex(("127.0.0.1", int(json.loads(line)["value"]["address"].split(":")[1])))"#;
+    let connect = r#"    if '"open"' in line: import json, socket; socket.socket().connect_ex(("127.0.0.1", int(json.loads(line)["value"]["address"].split(":")[1])))"#;
     client.replace(each_line, &format!("{each_line}{connect}\n"))
 }
 

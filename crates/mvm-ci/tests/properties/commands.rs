@@ -136,15 +136,20 @@ fn a_checker_must_still_work_after_the_recovery() {
         ("exit", 3, "the checker has exited"),
         (get, 0, "passed"),
     ] {
+        // With a port, it would be a server that must come back, if the lab looks in time.
+        let (server, check) = match work {
+            "exit" => (":", ":"),
+            _ => ("httpd -p 81 -h /etc", get),
+        };
         // If it ends before the recovery, it is started again, and must not report a late result.
         let script = format!(
             r#"mkdir /tmp/started 2>/dev/null || exit 0
             echo '{{"antithesis_assert": {{"message": "v", "assert_type": "always",' \
                 '"hit": true, "condition": true}}}}' >>sdk.jsonl
-            httpd -p 81 -h /etc; while sleep 1; do {work}; done"#
+            {server}; while sleep 1; do {work}; done"#
         );
         let project = container("sdk.jsonl", &script, "faults: {recovery: 4s}");
-        let check = format!("sed -i 's|test ! -e /tmp/sick|{get}|' compose.yaml");
+        let check = format!("sed -i 's|test ! -e /tmp/sick|{check}|' compose.yaml");
         project.run(&check, 0);
         project.run("mvm-ci test . --time 1s", code).has(words);
     }
