@@ -372,7 +372,10 @@ fn files(folder: &Path) -> Vec<PathBuf> {
         let entry = entry.unwrap();
         let name = entry.file_name().to_string_lossy().into_owned();
         let kind = entry.file_type().unwrap();
-        let is_output = OUTPUT.contains(&name.as_str()) || name.starts_with("target-");
+        let is_scenario = folder.parent().is_some_and(|it| it.ends_with("scenarios"));
+        let is_output = OUTPUT.contains(&name.as_str())
+            || name.starts_with("target-")
+            || is_scenario && name == "build";
         if kind.is_dir() && !is_output && !name.starts_with('.') {
             found.extend(files(&entry.path()));
         } else if kind.is_file() {
