@@ -227,7 +227,8 @@ impl Service {
         }
     }
 
-    async fn wait(&self) -> String {
+    /// Waits until the service has ended, and returns how. Cancel safe.
+    pub(crate) async fn wait(&self) -> String {
         self.ended
             .wait_for(Option::is_some)
             .await

@@ -118,6 +118,8 @@ impl Sandbox {
     pub(crate) async fn service_failure(&self) -> Option<Ending> {
         for machine in self.services() {
             let name = machine.name();
+            // A machine that is too busy to respond has at least not reported an end.
+            let _ = timeout(CHECK_TIMEOUT, machine.refresh_service(Container::SERVICE)).await;
             let Some(end) = machine.service_ended(Container::SERVICE).await else {
                 continue;
             };

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use async_recursion::async_recursion as boxed;
+use mvm_agent::client::{ServiceInfo, ServiceState};
 use mvm_topology::{Container, JOURNAL, ServiceSpec};
 use tokio::sync::Mutex;
 
@@ -102,6 +103,18 @@ impl Machine {
     /// stopped or killed through the lab is forgotten, and does not count either.
     pub async fn has_service_exited(&self, name: &str) -> bool {
         self.services.inspect(name, Service::has_exited).await == Some(true)
+    }
+
+    /// Asks the guest about the service. If it has ended, waits until that is known here too: the
+    /// report comes only after all its output.
+    pub async fn refresh_service(&self, name: &str) {
+        let Ok(agent) = self.agent() else { return };
+        let runs = |info: &ServiceInfo| info.name == name && info.state == ServiceState::Running;
+        if !agent.services().await.is_ok_and(|all| all.iter().any(runs))
+            && let Some(service) = self.services.0.lock().await.get(name)
+        {
+            service.wait().await;
+        }
     }
 
     /// Returns whether the service has exited with 0.
