@@ -1,17 +1,13 @@
 """A workload client with registers in its own memory. With `--forget`, it loses all writes."""
 
 import json
-import socket
 import sys
 
 values = {}
 for line in sys.stdin:
     call = json.loads(line)
     answer = {"type": "ok"}
-    if call["f"] == "open":
-        host, port = call["value"]["address"].split(":")
-        socket.socket().connect_ex((host, int(port)))
-    elif call["f"] in ("leader", "cas"):
+    if call["f"] in ("leader", "cas"):
         answer = {"type": "fail", "error": "unsupported"}
     elif call["f"] == "read":
         answer["value"] = values.get(call["key"])

@@ -49,11 +49,10 @@ for line in sys.stdin:
     print(json.dumps(answer), flush=True)
 "#;
 
-/// Makes a client that needs no server connect to its machine once, so that its runs can pass.
-pub(crate) fn connecting(client: &str) -> String {
-    let each_line = "for line in sys.stdin:\n";
-    let connect = r#"    if '"open"' in line: import json, socket; socket.socket().connect_ex(("127.0.0.1", int(json.loads(line)["value"]["address"].split(":")[1])))"#;
-    client.replace(each_line, &format!("{each_line}{connect}\n"))
+/// Lets the runs of a client that needs no server pass.
+pub(crate) fn for_stand_in(topology: &str) -> String {
+    let rule = "verdict.allow.nothing-tested = ['connections']\n";
+    format!("{rule}{}", topology.trim_start_matches(rule))
 }
 
 /// Keeps the registers of [`CLIENT`] in a file.
@@ -73,8 +72,8 @@ struct Test(TempDir);
 impl Test {
     fn new(topology: &str, bug: &str) -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        fs::write(folder.path().join("topology.toml"), topology).unwrap();
         let test = Self(folder);
+        test.write("topology.toml", topology);
         test.write("client.py", &CLIENT.replace("BUG", bug));
         test
     }
@@ -107,7 +106,11 @@ impl Test {
     }
 
     fn write(&self, file: &str, text: &str) {
-        fs::write(self.0.path().join(file), connecting(text)).unwrap();
+        let text = match file {
+            "topology.toml" => &for_stand_in(text),
+            _ => text,
+        };
+        fs::write(self.0.path().join(file), text).unwrap();
     }
 
     /// Returns the events of a run whose names begin so.
@@ -127,16 +130,26 @@ impl Test {
 }
 
 #[test]
-fn a_client_that_reaches_no_machine_does_not_pass() {
+fn a_client_whose_operations_bypass_the_machines_does_not_pass() {
     let test = Test::new(TOPOLOGY, "pass");
-    let client = CLIENT.replace("BUG", "pass");
-    fs::write(test.0.path().join("client.py"), client).unwrap();
-    let words = "no client connected to a machine";
-    test.expect("test .", 3, words);
-    test.expect("test . --for 1s --jobs 1", 3, words);
-    let rule = "[verdict]\nallow.nothing-tested = ['connections']";
-    test.write("topology.toml", &format!("{TOPOLOGY}{rule}"));
+    let words = "without traffic to the machines";
     test.expect("test .", 0, words);
+    fs::write(test.0.path().join("topology.toml"), TOPOLOGY).unwrap();
+    test.expect("test . --for 1s --jobs 1", 3, words);
+
+    let greeting = r#"
+    if f == "open":
+        import http.client
+        server = http.client.HTTPConnection(value["address"])
+        server.request("GET", "/", headers={"Padding": "x" * 2000})
+        server.getresponse().read()
+    elif f == "leader":"#;
+    let client = CLIENT.replace("\n    if f == \"leader\":", greeting);
+    test.write("client.py", &client.replace("BUG", "pass"));
+    test.expect("test .", 3, words);
+    let request = "server.request('GET', '/'); server.getresponse().read()";
+    test.write("client.py", &client.replace("BUG", request));
+    assert!(!test.expect("test .", 0, "passed").contains(words));
 }
 
 #[test]

@@ -32,6 +32,7 @@ const KILL: &str = r#"
 machines.a.memory_mib = 128
 machines.b = { memory_mib = 128, services.web.command = ["httpd", "-f"] }
 faults = { kinds = ["kill"], every = "1s" }
+verdict.allow.nothing-tested = ["connections"]
 [workload]
 kind = "register"
 program = ["python3", "client.py"]
@@ -43,15 +44,13 @@ time = "4s"
 
 /// Keeps its registers in memory, so that it passes whatever happens to the server.
 const CLIENT: &str = r#"
-import json, socket, sys
+import json, sys
 
 values = {}
 for line in sys.stdin:
     call = json.loads(line)
     f, key, value, answer = call["f"], call["key"], call["value"], {"type": "ok"}
-    if f == "open":
-        socket.socket().connect_ex(("127.0.0.1", int(value["address"].split(":")[1])))
-    elif f == "leader":
+    if f == "leader":
         answer = {"type": "fail", "error": "unsupported"}
     elif f == "read":
         answer["value"] = values.get(key)

@@ -9,6 +9,7 @@ use crate::{assert_error, assert_panics};
 const WEB_SERVER: &str = r#"
 machines.web.services.http.command = ["httpd", "-f"]
 faults = { kinds = ["kill"], every = "1s" }
+verdict.allow.nothing-tested = ["connections"]
 [workload]
 kind = "register"
 program = ["python3", "tests/client.py"]

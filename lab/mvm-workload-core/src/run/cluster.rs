@@ -55,9 +55,9 @@ impl<'r> RunningCluster<'r> {
             .await
     }
 
-    /// Returns whether any client has connected to a machine since the cluster has formed.
-    pub(super) fn was_reached(&self) -> bool {
-        self.ports.iter().any(ClientPort::is_used)
+    /// Returns the bytes between all clients and machines since the cluster has formed.
+    pub(super) fn relayed_bytes(&self) -> u64 {
+        self.ports.iter().map(ClientPort::relayed_bytes).sum()
     }
 
     #[boxed]

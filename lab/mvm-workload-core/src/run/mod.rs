@@ -6,6 +6,7 @@ mod check;
 mod cluster;
 mod drivers;
 mod errors;
+mod exchange;
 mod fault_gaps;
 mod fault_phase;
 mod final_reads;

@@ -206,7 +206,7 @@ x-mvm-ci: { workload: { kind: unique-ids, program: [python3, client.py], port: 8
     let client = "import json, sys, uuid
 for line in sys.stdin:
     print(json.dumps({'type': 'ok', 'value': str(uuid.uuid4()) if 'generate' in line else None}))";
-    project.write("client.py", &crate::workloads::connecting(client));
+    project.write("client.py", client);
     let said = project.check(&["test", ".", "--faults", "crash"], 1);
     assert_has(&said, &["process sh on web crashed at "]);
 }

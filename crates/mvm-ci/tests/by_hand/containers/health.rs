@@ -168,10 +168,11 @@ fn a_workload_needs_healthy_services_after_its_faults() {
     healthcheck: { test: mkdir /dev/check && sleep 1 && rmdir /dev/check && test ! -e /broken, interval: 1ms }
 x-mvm-ci:
   memory_mib: 256
+  verdict: { allow: { nothing-tested: [connections] } }
   workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 2s }
   faults: { recovery: 10s }",
     );
-    project.write("client.py", &crate::workloads::connecting(CLIENT));
+    project.write("client.py", CLIENT);
     assert_has(
         &project.check(&["test", ".", "--faults", "none"], 0),
         &["health checks"],
@@ -186,7 +187,7 @@ x-mvm-ci:
 #[test]
 fn a_restart_policy_hides_no_exit_from_a_workload() {
     let project = project("");
-    project.write("client.py", &crate::workloads::connecting(CLIENT));
+    project.write("client.py", CLIENT);
     project.write(
         "compose.yaml",
         "services:
@@ -194,6 +195,7 @@ fn a_restart_policy_hides_no_exit_from_a_workload() {
   worker: { image: archive:image.tar, command: sh -c 'sleep 1; printf oops; exit 7', restart: always }
 x-mvm-ci:
   memory_mib: 256
+  verdict: { allow: { nothing-tested: [connections] } }
   workload: { kind: unique-ids, program: [python3, client.py], port: 80, servers: [web], clients: 1, exits: failure }",
     );
     let said = project.check(&["test", ".", "--faults=none", "--time=30s"], 1);
@@ -233,7 +235,7 @@ fn a_check_that_times_out_without_processor_time_is_unknown() {
 #[test]
 fn a_check_of_a_damaged_member_is_excused() {
     let project = project("");
-    project.write("client.py", &crate::workloads::connecting(CLIENT));
+    project.write("client.py", CLIENT);
     // The check fails after any restart.
     project.write(
         "compose.yaml",
@@ -244,6 +246,7 @@ fn a_check_of_a_damaged_member_is_excused() {
     healthcheck: { test: test ! -e /broken, interval: 1s }
 x-mvm-ci:
   memory_mib: 256
+  verdict: { allow: { nothing-tested: [connections] } }
   workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 2s }",
     );
     let said = project.check(&["test", ".", "--faults", "corrupt"], 0);

@@ -6,6 +6,7 @@ use super::{Project, assert_has};
 
 const COMPOSE: &str = "
 x-mvm-ci:
+  verdict: { allow: { nothing-tested: [connections] } }
   workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 1s }
   faults: { kinds: [], every: 1s }
 services:
@@ -33,7 +34,7 @@ for line in sys.stdin:
 fn project(compose: &str) -> Project {
     let project = Project::new(&json!({}));
     project.write("compose.yaml", compose);
-    project.write("client.py", &crate::workloads::connecting(CLIENT));
+    project.write("client.py", CLIENT);
     project
 }
 

@@ -79,6 +79,7 @@ fn a_checkpoint_keeps_shared_files_open_and_locked() {
     let project = project(
         "  workload: { kind: unique-ids, program: [python3, client.py], port: 80, clients: 1, time: 1s }
   faults: { kinds: [] }
+  verdict: { allow: { nothing-tested: [connections] } }
 services:
   n:
     image: image.tar
@@ -90,7 +91,7 @@ volumes: { v: {} }",
     let client = "import json, sys, uuid
 for line in sys.stdin:
     print(json.dumps({'type': 'ok', 'value': str(uuid.uuid4()) if 'generate' in line else None}))";
-    project.write("client.py", &crate::workloads::connecting(client));
+    project.write("client.py", client);
     let script = "start_all()
 n_1.wait_for_file('/counted')
 workload.run()

@@ -409,9 +409,9 @@ fn a_workload_runs_in_a_test_and_replays_without_it() {
     let Some(project) = Project::new(&[PYTEST]) else {
         return;
     };
-    project.write("workload.toml", crate::workloads::TOPOLOGY);
-    let source = crate::workloads::connecting(crate::workloads::CLIENT);
-    let client = |bug| project.write("client.py", &source.replace("BUG", bug));
+    let topology = crate::workloads::for_stand_in(crate::workloads::TOPOLOGY);
+    project.write("workload.toml", &topology);
+    let client = |bug| project.write("client.py", &crate::workloads::CLIENT.replace("BUG", bug));
     client("pass");
     let text = project.run("pytest -k 'test_workload or omitted'", 1);
     assert_has(&text, &["1 passed", "1 error", "[workload-not-run]"]);

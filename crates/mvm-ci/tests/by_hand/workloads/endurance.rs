@@ -21,7 +21,6 @@ use super::Test;
 const TOPOLOGY: &str = r#"
 workload = { kind = "register", program = ["python3", "client.py"], port = 80 }
 faults = { kinds = ["partition", "one-way", "delay", "stop", "pause"], failover = "1s" }
-verdict.allow.nothing-tested = ["connections"]
 [machines.node]
 count = 2
 memory_mib = 128

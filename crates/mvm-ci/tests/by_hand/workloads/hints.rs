@@ -138,8 +138,9 @@ fn a_second_delivery_names_the_key_that_allows_it() {
 
 #[test]
 fn a_gap_over_acknowledged_events_needs_a_declared_retention() {
-    for (rule, code) in [("", 1), ("[verdict]\nallow.stream-gap = true", 0)] {
-        let test = Test::new(&(TOPOLOGY.replace("register", "stream") + rule), "pass");
+    for (rule, code) in [("", 1), ("verdict.allow.stream-gap = true", 0)] {
+        let topology = TOPOLOGY.replace("register", "stream");
+        let test = Test::new(&format!("{rule}{topology}"), "pass");
         test.write("client.py", &COLLECTIONS.replace("LOSSY", "False"));
         test.expect("test .", code, "[stream-gap]");
     }

@@ -62,7 +62,7 @@ fn a_service_that_ends_at_every_start_fails_unless_its_machine_is_exempt() {
     assert_eq!(test.saved(&test.run_of(&said))["broken"], "liveness");
     test.write(
         "topology.toml",
-        &(topology + "[verdict]\nallow.member-down = ['two']"),
+        &format!("verdict.allow.member-down = ['two']\n{topology}"),
     );
     test.expect(command, 0, "worker on two does not stay up");
 }

@@ -3,7 +3,14 @@
 //! A stream never has a hole. Once it has lost a byte, nothing more passes in that direction, and
 //! the connection fails when the cut ends. A connection that was idle meanwhile is unaffected.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use mvm_agent::client::Agent;
 use mvm_clock::{Watched, sleep};
@@ -60,22 +67,23 @@ impl Drop for ClientCut {
     }
 }
 
-/// Relays both directions to their ends.
+/// Relays both directions to their ends, and adds their bytes to `total`.
 pub(super) async fn relay(
     client: impl AsyncRead + AsyncWrite,
     server: impl AsyncRead + AsyncWrite,
     link: &Watched<ClientLink>,
     crowded: &Notify,
+    total: &AtomicU64,
 ) -> io::Result<()> {
     let ((from_client, to_client), (from_server, to_server)) = (split(client), split(server));
     let requests = async {
-        match copy(from_client, to_server, Lost::Requests, link, crowded).await {
+        match copy(from_client, to_server, Lost::Requests, link, crowded, total).await {
             // The server takes no more, but its reply may still be on its way.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             copied => copied,
         }
     };
-    let replies = copy(from_server, to_client, Lost::Replies, link, crowded);
+    let replies = copy(from_server, to_client, Lost::Replies, link, crowded, total);
     tokio::pin!(requests, replies);
     tokio::select! {
         biased;
@@ -99,6 +107,7 @@ async fn copy(
     direction: Lost,
     link: &Watched<ClientLink>,
     crowded: &Notify,
+    total: &AtomicU64,
 ) -> io::Result<()> {
     let mut source = BufReader::new(source);
     loop {
@@ -115,6 +124,7 @@ async fn copy(
         if count == 0 {
             return target.shutdown().await;
         }
+        total.fetch_add(count as u64, Ordering::Relaxed);
         target.write_all(bytes).await?;
         source.consume(count);
     }
@@ -142,7 +152,8 @@ mod tests {
         ] {
             let (link, crowded) = (Arc::<Watched<ClientLink>>::default(), Notify::new());
             let ((mut client, near), (far, mut server)) = (duplex(64), duplex(64));
-            let mut relaying = Box::pin(relay(near, far, &link, &crowded));
+            let total = AtomicU64::new(0);
+            let mut relaying = Box::pin(relay(near, far, &link, &crowded, &total));
             let mut send = async |bytes: &[u8]| {
                 client.write_all(bytes).await.unwrap();
                 server.write_all(bytes).await.unwrap();
@@ -159,6 +170,7 @@ mod tests {
             }
             assert!(send(b"").await.unwrap().is_err());
             drop(relaying);
+            assert_eq!(total.into_inner(), 4);
             for (mut end, expected) in [server, client].into_iter().zip(expected) {
                 let mut received = String::new();
                 end.read_to_string(&mut received).await.unwrap();

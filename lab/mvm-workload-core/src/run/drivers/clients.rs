@@ -22,6 +22,7 @@ use crate::{
         check::{self, Ending},
         cluster::RunningCluster,
         errors,
+        exchange::Exchange,
         fault_phase::FaultPhase,
         final_reads::{self, Recovered},
         members::Members,
@@ -47,8 +48,6 @@ const LEADER_CHANGE_KINDS: [NemesisKind; 7] = {
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the recovery, for operations that have never succeeded.
 const SUCCESS_TIMEOUT: Duration = Duration::from_secs(5);
-const NO_CONNECTION: &str = "operations succeeded, but no client connected to a machine; a client \
-                             must use the address that it gets in \"open\"";
 
 /// Sets the system up, and continues as [`pipeline::run`].
 #[boxed]
@@ -71,6 +70,7 @@ pub(in crate::run) async fn run(run: &Run, requested: &Spec) -> Outcome<Json> {
         pool,
         machines: &machines,
         observer: Mutex::new(Some(observer)),
+        before_faults: Mutex::default(),
         ending: Mutex::new(Ending::Aborted),
     };
     let mut unfinished = InterruptReporter {
@@ -115,6 +115,7 @@ struct ClientDriver<'a> {
     machines: &'a FaultInjector<'a>,
     /// The client that has run `setup`, until the work begins.
     observer: Mutex<Option<ClientProcess>>,
+    before_faults: Mutex<Exchange>,
     ending: Mutex<Ending>,
 }
 
@@ -141,6 +142,7 @@ impl Driver for ClientDriver<'_> {
             self.run
                 .step("start the clients", self.start_clients(faults))
                 .await?;
+            *self.before_faults.lock() = self.exchange();
             Ok(members)
         })
     }
@@ -159,6 +161,10 @@ impl Driver for ClientDriver<'_> {
 
     fn end_faults(&self) -> Outcome {
         self.pool.follow(None);
+        let before = *self.before_faults.lock();
+        if let Some(evidence) = self.exchange().bypass_since(before, self.spec.clients) {
+            self.run.report(evidence);
+        }
         let state = self.pool.state();
         let text = if let Some(violation) = state.checker.violation() {
             format!("the checker found a violation during the faults: {violation}")
@@ -205,9 +211,6 @@ impl Driver for ClientDriver<'_> {
             Some(_) => totals.summary(),
             None => totals.counts(),
         });
-        if totals.done > 0 && !self.cluster.was_reached() {
-            run.report(Evidence::new(Code::NothingTested, NO_CONNECTION).about("connections"));
-        }
         let (record, ending) = (&mut nemesis.record, *self.ending.lock());
         record.exercised = Some(totals);
 
@@ -222,6 +225,13 @@ impl Driver for ClientDriver<'_> {
 }
 
 impl ClientDriver<'_> {
+    fn exchange(&self) -> Exchange {
+        Exchange {
+            operations: self.pool.state().coverage.succeeded(),
+            bytes: self.cluster.relayed_bytes(),
+        }
+    }
+
     async fn start_clients(&self, faults: &mut FaultPhase<'_>) -> Outcome {
         // `setup` has run again since the records were stored.
         let confirmed = records::confirm_preload(self.run, self.spec, self.pool.launcher()).await;
