@@ -109,7 +109,8 @@ async fn run_attempt(
     let mut ending = ending(status, attempt, commit);
     // A deployment has had its effect, which later ones must know.
     if matches!(ending, Ending::Succeeded { .. }) && !attempt.is_deployment {
-        ending = sandbox.service_failure().await.unwrap_or(ending);
+        let time_left = limit - Instant::now();
+        ending = sandbox.service_failure(time_left).await.unwrap_or(ending);
     }
     // The result stands even if this process is killed while it saves files.
     record(folder, &ending)?;

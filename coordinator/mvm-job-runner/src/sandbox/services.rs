@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use mvm_clock::timeout;
 use mvm_job_core::{Service, order::Ending};
 use mvm_lab_core::{
@@ -115,11 +115,13 @@ impl Sandbox {
 
     /// Returns the result of a job whose command has succeeded, if a service has not lasted. One
     /// that has exited with 0 was probably stopped by the command.
-    pub(crate) async fn service_failure(&self) -> Option<Ending> {
+    pub(crate) async fn service_failure(&self, time_left: Duration) -> Option<Ending> {
+        let refreshed = (self.services()).map(|it| it.refresh_service(Container::SERVICE));
+        // A machine that is too busy to respond has at least not reported an end.
+        let allowed = time_left.clamp(Duration::from_secs(1), CHECK_TIMEOUT);
+        let _ = timeout(allowed, join_all(refreshed)).await;
         for machine in self.services() {
             let name = machine.name();
-            // A machine that is too busy to respond has at least not reported an end.
-            let _ = timeout(CHECK_TIMEOUT, machine.refresh_service(Container::SERVICE)).await;
             let Some(end) = machine.service_ended(Container::SERVICE).await else {
                 continue;
             };
