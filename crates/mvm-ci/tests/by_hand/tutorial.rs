@@ -76,6 +76,8 @@ fn the_commands_of_the_tutorial_find_and_fix_a_bug() {
             .env("XDG_STATE_HOME", folder.path().join(".state"))
             .stdin(Stdio::null());
         if line.starts_with("mvm-ci replay bug.mvmpack") {
+            // The reader tries it too, which must not disturb the next steps.
+            assert_eq!(command.output().unwrap().status.code(), Some(code));
             hand_over(&mut command, folder.path(), colleague.path());
         }
         let output = command.output().unwrap();
