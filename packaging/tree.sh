@@ -21,6 +21,13 @@ mv "$TREE/completions/_mvm-ci" "$zsh/"
 mv "$TREE/completions/mvm-ci.fish" "$fish/"
 rmdir "$TREE/completions"
 
-cp -R README.md CHANGELOG.md docs scenarios packaging/hunt "$documents/"
+# In a clone, only tracked files: the scenarios build other projects' programs beside their sources.
+list() {
+    if [ -e "$sources/.git" ]; then git ls-files -z -- "$@"; else find "$@" ! -type d -print0; fi
+}
+sources=$PWD
+documents=$(realpath "$documents")
+list README.md CHANGELOG.md docs scenarios | xargs -0 cp -P --parents -t "$documents"
+(cd packaging && list hunt | xargs -0 cp -P --parents -t "$documents")
 cp LICENSE-APACHE LICENSE-MIT "$documents/licences/"
 python3 packaging/licences.py >"$documents/licences/libraries.txt"

@@ -258,3 +258,38 @@ impl Making {
         command
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sources with a stand-in for the program, packaged before and after they are in git.
+    const PACKAGE_TWICE: &str = r#"
+        mkdir -p docs scenarios/a packaging/hunt
+        touch README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT packaging/licences.py
+        touch docs/page 'scenarios/a/a b.py' packaging/hunt/a.yml
+        echo 'touch "$2"' >fake-strip
+        echo 'mkdir -p "$3"; cd "$3"; test $2 = man && touch a.1 ||
+              touch mvm-ci.bash _mvm-ci mvm-ci.fish' >program
+        chmod +x fake-strip program
+        export PROGRAM=./program CROSS_PREFIX=./fake-
+        TREE=unpacked sh "$0"
+        test -f 'unpacked/share/doc/mvm-ci/scenarios/a/a b.py'
+        test -f unpacked/share/doc/mvm-ci/hunt/a.yml
+
+        git init --quiet; git add .
+        touch scenarios/a/built docs/notes packaging/hunt/token
+        TREE=cloned sh "$0"
+        diff --recursive unpacked cloned
+    "#;
+
+    #[test]
+    fn untracked_files_are_not_packaged() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", PACKAGE_TWICE]).current_dir(&directory);
+        let output = shell.arg(root().join("packaging/tree.sh")).output();
+        let output = output.unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+}
