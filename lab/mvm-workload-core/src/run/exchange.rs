@@ -9,7 +9,7 @@ use mvm_verdict::{Code, Evidence};
 const BYPASSED: &str = "operations succeeded without traffic to the machines; a client must use \
                         the addresses that it gets in \"open\"";
 
-/// What the clients have done until some moment.
+/// The totals of all clients at one moment.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Exchange {
     /// Only those that succeeded.
