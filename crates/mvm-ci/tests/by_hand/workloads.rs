@@ -147,7 +147,11 @@ fn a_client_whose_operations_bypass_the_machines_does_not_pass() {
     let client = CLIENT.replace("\n    if f == \"leader\":", greeting);
     test.write("client.py", &client.replace("BUG", "pass"));
     test.expect("test .", 3, words);
-    let request = "server.request('GET', '/'); server.getresponse().read()";
+    let request =
+        "server.request('GET', '/', headers={'P': 'x' * 2000}); server.getresponse().read()";
+    let heartbeat = format!("if count % 50 == 0: {request}");
+    test.write("client.py", &client.replace("BUG", &heartbeat));
+    test.expect("test . --time 5s", 3, words);
     test.write("client.py", &client.replace("BUG", request));
     assert!(!test.expect("test .", 0, "passed").contains(words));
 }

@@ -136,6 +136,8 @@ pub(crate) struct PoolState {
     pub(crate) pacer: Pacer,
     /// The start of the last change that each machine has acknowledged.
     changes: BTreeMap<String, Instant>,
+    /// Without generated ids, of which one request may reserve any number.
+    pub(crate) acknowledged_changes: u64,
     has_one_server: bool,
     ambiguities: Ambiguities,
     /// The number of open operations, ordinary and final.
@@ -235,6 +237,7 @@ impl PoolState {
             early_end: None,
             pacer: Pacer::new(spec.section.time, Instant::now()),
             changes: BTreeMap::new(),
+            acknowledged_changes: 0,
             has_one_server: machines == 1,
             ambiguities: Ambiguities::default(),
             open: [0, 0],
@@ -445,6 +448,7 @@ impl PoolState {
             let server = answer.node.clone().unwrap_or(own);
             let last = self.changes.entry(server).or_insert(*began);
             *last = (*last).max(*began);
+            self.acknowledged_changes += u64::from(!self.generator.model.reads_change);
         }
         self.coverage
             .count_operation(name, kind, is_unsupported(answer));

@@ -55,9 +55,9 @@ impl<'r> RunningCluster<'r> {
             .await
     }
 
-    /// Returns the bytes between all clients and machines since the cluster has formed.
-    pub(super) fn relayed_bytes(&self) -> u64 {
-        self.ports.iter().map(ClientPort::relayed_bytes).sum()
+    /// Returns the transfers between all clients and machines since the cluster has formed.
+    pub(super) fn transfers(&self) -> u64 {
+        self.ports.iter().map(ClientPort::transfers).sum()
     }
 
     #[boxed]

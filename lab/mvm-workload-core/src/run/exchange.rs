@@ -1,9 +1,10 @@
 //! Notices clients whose operations bypass the machines, and so all faults.
 //!
 //! A connection shows too little: a driver may ask a machine for the cluster's members, and then
-//! use a server on the host. A request takes more than a byte, so the bytes are compared.
+//! use a server on the host. So do bytes, of which heartbeats and questions for the leader have
+//! hundreds. But a client must wait for a server before it acknowledges a change, so changes are
+//! compared with transfers. Reads are not, since a cache or a subscription may serve them.
 
-use mvm_check_core::checkers::DataModel;
 use mvm_verdict::{Code, Evidence};
 
 const BYPASSED: &str = "operations succeeded without traffic to the machines; a client must use \
@@ -14,25 +15,20 @@ const BYPASSED: &str = "operations succeeded without traffic to the machines; a 
 pub(super) struct Exchange {
     /// Only those that succeeded.
     pub(super) operations: u64,
+    /// Those of them that need a request of their own.
+    pub(super) changes: u64,
     /// Between clients and machines, in both directions.
-    pub(super) bytes: u64,
+    pub(super) transfers: u64,
 }
 
 impl Exchange {
     /// Returns evidence if the operations since `before` cannot have reached the machines. At that
     /// moment, all clients must have logged in.
-    pub(super) fn bypass_since(
-        self,
-        before: Exchange,
-        clients: u16,
-        model: DataModel,
-    ) -> Option<Evidence> {
-        // Each client may have had the bytes of one operation already.
-        let possible = self.bytes - before.bytes + u64::from(clients);
-        // One request may reserve any number of ids.
-        let is_unlimited = matches!(model, DataModel::UniqueIds | DataModel::IncreasingIds);
-        let has_excess = !is_unlimited && self.operations - before.operations > possible;
-        let is_silent = self.bytes == 0 && self.operations > 0;
+    pub(super) fn bypass_since(self, before: Exchange, clients: u16) -> Option<Evidence> {
+        // Each client may have had one reply already, and a proxy may join those of all clients.
+        let possible = (self.transfers - before.transfers + 1) * u64::from(clients);
+        let has_excess = self.changes - before.changes > possible;
+        let is_silent = self.transfers == 0 && self.operations > 0;
         (has_excess || is_silent)
             .then(|| Evidence::new(Code::NothingTested, BYPASSED).about("connections"))
     }
@@ -43,19 +39,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_operations_without_bytes_have_bypassed_the_machines() {
-        let at = |(operations, bytes)| Exchange { operations, bytes };
+    fn only_changes_without_transfers_have_bypassed_the_machines() {
+        let at = |(operations, changes, transfers)| Exchange {
+            operations,
+            changes,
+            transfers,
+        };
         for (case, before, after, expected) in [
-            ("requests", (3, 900), (103, 1500), false),
-            ("replies that were on their way", (3, 900), (6, 900), false),
-            ("an outage", (3, 900), (3, 900), false),
-            ("no connection", (3, 0), (3, 0), true),
-            ("only a login", (3, 900), (103, 900), true),
-            ("only heartbeats", (3, 900), (9003, 2900), true),
+            ("requests", (3, 3, 9), (103, 53, 209), false),
+            ("a proxy that pipelines", (3, 3, 9), (303, 303, 109), false),
+            ("replies on their way", (3, 3, 9), (6, 6, 9), false),
+            ("an outage", (3, 3, 9), (3, 3, 9), false),
+            ("a cache, or a block of ids", (3, 0, 9), (9003, 0, 9), false),
+            ("no connection", (3, 0, 0), (3, 0, 0), true),
+            ("only a login", (3, 3, 9), (103, 53, 9), true),
+            ("only heartbeats", (3, 3, 9), (9003, 4003, 209), true),
         ] {
-            let is_found = |model| at(after).bypass_since(at(before), 3, model).is_some();
-            assert_eq!(is_found(DataModel::Register), expected, "{case}");
-            assert_eq!(is_found(DataModel::UniqueIds), after.1 == 0, "{case}");
+            let evidence = at(after).bypass_since(at(before), 3);
+            assert_eq!(evidence.is_some(), expected, "{case}");
         }
     }
 }

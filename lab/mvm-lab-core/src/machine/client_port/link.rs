@@ -67,7 +67,7 @@ impl Drop for ClientCut {
     }
 }
 
-/// Relays both directions to their ends, and adds their bytes to `total`.
+/// Relays both directions to their ends, and counts each piece of data in `total`.
 pub(super) async fn relay(
     client: impl AsyncRead + AsyncWrite,
     server: impl AsyncRead + AsyncWrite,
@@ -124,7 +124,7 @@ async fn copy(
         if count == 0 {
             return target.shutdown().await;
         }
-        total.fetch_add(count as u64, Ordering::Relaxed);
+        total.fetch_add(1, Ordering::Relaxed);
         target.write_all(bytes).await?;
         source.consume(count);
     }

@@ -77,9 +77,9 @@ impl ClientPort {
         Arc::clone(&self.route.state)
     }
 
-    /// Returns the number of bytes that have passed, in both directions.
-    pub fn relayed_bytes(&self) -> u64 {
-        self.route.relayed_bytes.load(Ordering::Relaxed)
+    /// Returns how often data has passed, in either direction.
+    pub fn transfers(&self) -> u64 {
+        self.route.transfers.load(Ordering::Relaxed)
     }
 }
 
@@ -120,7 +120,7 @@ impl Machine {
             link: Arc::clone(&self.client_link),
             state: Arc::default(),
             is_used: AtomicBool::new(false),
-            relayed_bytes: AtomicU64::new(0),
+            transfers: AtomicU64::new(0),
             crowded: Notify::new(),
         });
         serving.spawn(Arc::clone(&route).serve(listener));
@@ -141,7 +141,7 @@ struct Route {
     /// Whether a client has ever connected. A guest does not poll for a port that is not used,
     /// where it may have no server at all.
     is_used: AtomicBool,
-    relayed_bytes: AtomicU64,
+    transfers: AtomicU64,
     /// Ends connections that their clients have probably left.
     crowded: Notify,
 }
@@ -219,13 +219,6 @@ impl Route {
             self.state.set(PortState::Refusing);
             io::Error::other(error)
         })?;
-        link::relay(
-            client,
-            server,
-            &self.link,
-            &self.crowded,
-            &self.relayed_bytes,
-        )
-        .await
+        link::relay(client, server, &self.link, &self.crowded, &self.transfers).await
     }
 }

@@ -161,11 +161,8 @@ impl Driver for ClientDriver<'_> {
 
     fn end_faults(&self) -> Outcome {
         self.pool.follow(None);
-        let (before, model) = (*self.before_faults.lock(), self.spec.model.kind);
-        if let Some(evidence) = self
-            .exchange()
-            .bypass_since(before, self.spec.clients, model)
-        {
+        let before = *self.before_faults.lock();
+        if let Some(evidence) = self.exchange().bypass_since(before, self.spec.clients) {
             self.run.report(evidence);
         }
         let state = self.pool.state();
@@ -229,9 +226,11 @@ impl Driver for ClientDriver<'_> {
 
 impl ClientDriver<'_> {
     fn exchange(&self) -> Exchange {
+        let state = self.pool.state();
         Exchange {
-            operations: self.pool.state().coverage.succeeded(),
-            bytes: self.cluster.relayed_bytes(),
+            operations: state.coverage.succeeded(),
+            changes: state.acknowledged_changes,
+            transfers: self.cluster.transfers(),
         }
     }
 
