@@ -136,7 +136,6 @@ pub(crate) struct PoolState {
     pub(crate) pacer: Pacer,
     /// The start of the last change that each machine has acknowledged.
     changes: BTreeMap<String, Instant>,
-    /// Without generated ids, of which one request may reserve any number.
     pub(crate) acknowledged_changes: u64,
     has_one_server: bool,
     ambiguities: Ambiguities,
@@ -448,7 +447,7 @@ impl PoolState {
             let server = answer.node.clone().unwrap_or(own);
             let last = self.changes.entry(server).or_insert(*began);
             *last = (*last).max(*began);
-            self.acknowledged_changes += u64::from(!self.generator.model.reads_change);
+            self.acknowledged_changes += 1;
         }
         self.coverage
             .count_operation(name, kind, is_unsupported(answer));

@@ -5,17 +5,18 @@
 //! hundreds. But a client must wait for a server before it acknowledges a change, so changes are
 //! compared with transfers. Reads are not, since a cache or a subscription may serve them.
 
+use mvm_check_core::checkers::DataModel;
 use mvm_verdict::{Code, Evidence};
 
 const BYPASSED: &str = "operations succeeded without traffic to the machines; a client must use \
-                        the addresses that it gets in \"open\"";
+                        the addresses that it gets in \"open\", and wait for replies";
 
 /// The totals of all clients at one moment.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Exchange {
     /// Only those that succeeded.
     pub(super) operations: u64,
-    /// Those of them that need a request of their own.
+    /// Those of them that are not reads.
     pub(super) changes: u64,
     /// Between clients and machines, in both directions.
     pub(super) transfers: u64,
@@ -24,13 +25,31 @@ pub(super) struct Exchange {
 impl Exchange {
     /// Returns evidence if the operations since `before` cannot have reached the machines. At that
     /// moment, all clients must have logged in.
-    pub(super) fn bypass_since(self, before: Exchange, clients: u16) -> Option<Evidence> {
-        // Each client may have had one reply already, and a proxy may join those of all clients.
-        let possible = (self.transfers - before.transfers + 1) * u64::from(clients);
-        let has_excess = self.changes - before.changes > possible;
+    pub(super) fn bypass_since(
+        self,
+        before: Exchange,
+        clients: u16,
+        model: DataModel,
+    ) -> Option<Evidence> {
+        // Each client may have had one reply already.
+        let changes = (self.changes - before.changes).saturating_sub(clients.into());
+        let transfers = self.transfers - before.transfers;
+        let has_excess = changes_per_transfer(model).is_some_and(|most| changes > most * transfers);
         let is_silent = self.transfers == 0 && self.operations > 0;
         (has_excess || is_silent)
             .then(|| Evidence::new(Code::NothingTested, BYPASSED).about("connections"))
+    }
+}
+
+/// Returns the most that a sound client achieves, if there is a limit.
+const fn changes_per_transfer(model: DataModel) -> Option<u64> {
+    match model {
+        // One request may reserve any number of ids.
+        DataModel::UniqueIds | DataModel::IncreasingIds => None,
+        // A user's operations may draw on a quota or a lease that the client holds.
+        DataModel::Custom => Some(100),
+        // A change takes two transfers, but a proxy may join those of several clients.
+        _ => Some(2),
     }
 }
 
@@ -45,18 +64,20 @@ mod tests {
             changes,
             transfers,
         };
+        // The last number says how many of the models, from the strictest on, notice a bypass.
         for (case, before, after, expected) in [
-            ("requests", (3, 3, 9), (103, 53, 209), false),
-            ("a proxy that pipelines", (3, 3, 9), (303, 303, 109), false),
-            ("replies on their way", (3, 3, 9), (6, 6, 9), false),
-            ("an outage", (3, 3, 9), (3, 3, 9), false),
-            ("a cache, or a block of ids", (3, 0, 9), (9003, 0, 9), false),
-            ("no connection", (3, 0, 0), (3, 0, 0), true),
-            ("only a login", (3, 3, 9), (103, 53, 9), true),
-            ("only heartbeats", (3, 3, 9), (9003, 4003, 209), true),
+            ("requests", (3, 3, 9), (103, 53, 209), 0),
+            ("a proxy that pipelines", (3, 3, 9), (403, 203, 109), 0),
+            ("replies on their way", (3, 3, 9), (6, 6, 9), 0),
+            ("an outage", (3, 3, 9), (3, 3, 9), 0),
+            ("reads from a cache", (3, 0, 9), (9003, 0, 9), 0),
+            ("only heartbeats", (3, 3, 9), (903, 403, 109), 1),
+            ("only a login", (3, 3, 9), (103, 53, 9), 2),
+            ("no connection", (3, 0, 0), (3, 0, 0), 3),
         ] {
-            let evidence = at(after).bypass_since(at(before), 3);
-            assert_eq!(evidence.is_some(), expected, "{case}");
+            let models = [DataModel::Register, DataModel::Custom, DataModel::UniqueIds];
+            let found = models.map(|model| at(after).bypass_since(at(before), 3, model).is_some());
+            assert_eq!(found, [0, 1, 2].map(|place| place < expected), "{case}");
         }
     }
 }

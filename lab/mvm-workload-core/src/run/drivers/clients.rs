@@ -161,8 +161,11 @@ impl Driver for ClientDriver<'_> {
 
     fn end_faults(&self) -> Outcome {
         self.pool.follow(None);
-        let before = *self.before_faults.lock();
-        if let Some(evidence) = self.exchange().bypass_since(before, self.spec.clients) {
+        let (before, model) = (*self.before_faults.lock(), self.spec.model.kind);
+        if let Some(evidence) = self
+            .exchange()
+            .bypass_since(before, self.spec.clients, model)
+        {
             self.run.report(evidence);
         }
         let state = self.pool.state();
