@@ -77,7 +77,7 @@ impl ClientPort {
         Arc::clone(&self.route.state)
     }
 
-    /// Returns how often data has passed, in either direction.
+    /// Returns the number of pieces of data that have passed, in both directions.
     pub fn transfers(&self) -> u64 {
         self.route.transfers.load(Ordering::Relaxed)
     }
