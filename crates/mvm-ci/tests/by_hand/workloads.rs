@@ -152,8 +152,13 @@ fn a_client_whose_operations_bypass_the_machines_does_not_pass() {
     let heartbeat = format!("if count % 50 == 0: {request}");
     test.write("client.py", &client.replace("BUG", &heartbeat));
     test.expect("test . --time 5s", 3, words);
+    let unsupported = r#"answer = {"type": "fail", "error": "unsupported"}"#;
+    assert!(client.contains(unsupported));
+    let client = client.replace(unsupported, &format!("for _ in range(4): {request}"));
+    test.write("client.py", &client.replace("BUG", "time.sleep(0.03)"));
+    test.expect("test . --time 5s", 3, words);
     test.write("client.py", &client.replace("BUG", request));
-    assert!(!test.expect("test .", 0, "passed").contains(words));
+    assert!(!test.expect("test . --time 5s", 0, "passed").contains(words));
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! The machines' ports as clients reach them, and whether they accept connections.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicU64},
+};
 
 use futures_util::future::select_all;
 use mvm_clock::Watched;
@@ -14,6 +17,8 @@ pub(crate) struct Addresses {
     pub(crate) by_guest: BTreeMap<String, String>,
     /// The machine behind each address on the host, whether it is a server or not.
     pub(crate) machines: BTreeMap<String, String>,
+    /// The counter of each port.
+    pub(crate) transfers: Vec<Arc<AtomicU64>>,
     /// The machine in which the clients of a deterministic run have these addresses, instead of the
     /// host.
     pub(crate) valid_in: Option<Arc<ClientMachine>>,

@@ -7,6 +7,7 @@ mod attempts;
 mod backlog;
 mod backoff;
 mod launcher;
+mod meter;
 mod observer;
 mod operations;
 mod pacer;
@@ -33,6 +34,7 @@ use self::{
     addresses::any_open,
     backoff::Backoff,
     launcher::is_unsupported,
+    meter::Meter,
     state::{ClientPhase, PendingOperation},
     turns::Turns,
 };
@@ -50,6 +52,7 @@ use crate::{
 pub(crate) use self::{
     addresses::{Addresses, ServerPort},
     launcher::{ClientFailure, ClientLauncher, try_client},
+    meter::Transfers,
     pacer::ScheduleProgress,
     records::{Comparison, ServerRecords},
     state::PoolState,
@@ -137,8 +140,10 @@ impl<'s> ClientPool<'s> {
                 };
                 io::Error::other(format!("could not create {HISTORY_FILE}: {why}"))
             })?;
+        let mut state = PoolState::new(launcher.spec, seed, history, origin);
+        state.meter = Meter::new(launcher.addresses.transfers.clone());
         Ok(ClientPool {
-            state: Mutex::new(PoolState::new(launcher.spec, seed, history, origin)),
+            state: Mutex::new(state),
             launcher,
             changed: Notify::new(),
             leader_wanted: Notify::new(),

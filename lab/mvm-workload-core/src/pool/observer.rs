@@ -44,7 +44,7 @@ impl ClientPool<'_> {
             let answer = tokio::select! {
                 biased;
                 () = self.until(must_move) => None,
-                answer = program.ask(&line, OPERATION_TIMEOUT) => Some(answer),
+                answer = self.unmetered(program.ask(&line, OPERATION_TIMEOUT)) => Some(answer),
             };
             match answer {
                 Some(Ok(answer)) if is_unsupported(&answer) => {
@@ -96,7 +96,7 @@ impl ClientPool<'_> {
                 &self.state(),
                 (machine + 1) % self.launcher.addresses.servers.len(),
             );
-            match self.launcher.open(client, machine).await {
+            match self.unmetered(self.launcher.open(client, machine)).await {
                 Ok(program) => return (program, machine),
                 Err(failure) => self.change(|state| state.record_failure(client, failure)),
             }

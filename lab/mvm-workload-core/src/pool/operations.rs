@@ -77,12 +77,12 @@ impl ClientPool<'_> {
         let own = servers.iter().position(|server| server.machine == machine);
         let place = own.unwrap_or_else(|| self.undisturbed(&self.state(), 0));
         // `open` may fail, since some steps run while the server is stopped.
-        let opened = launcher.start(launcher.operator(), place).await;
+        let opened = self
+            .unmetered(launcher.start(launcher.operator(), place))
+            .await;
         let (mut program, _) = opened.map_err(ClientFailure::into_message)?;
-        let answer = program
-            .ask(request, allowed)
-            .await
-            .map_err(|lost| lost.to_string())?;
+        let answer = self.unmetered(program.ask(request, allowed)).await;
+        let answer = answer.map_err(|lost| lost.to_string())?;
         match answer.end {
             Completion::Ok => Ok(answer.value.as_str().unwrap_or_default().to_owned()),
             Completion::Fail | Completion::Info => Err(answer.why()),

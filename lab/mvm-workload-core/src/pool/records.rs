@@ -221,7 +221,8 @@ impl<'s> ClientPool<'s> {
             session.move_to(self.undisturbed(&self.state(), session.machine));
             let stored = self.state().dataset.as_mut()?.begin_rewrite()?;
             let (line, began) = (store_request(stored, size), Instant::now());
-            let pause = match session.attempt(STORE, &line, OPERATION_TIMEOUT).await {
+            let storing = session.attempt(STORE, &line, OPERATION_TIMEOUT);
+            let pause = match self.unmetered(storing).await {
                 Ok(answer) if !is_unsupported(&answer) => {
                     self.state().dataset.as_mut()?.acknowledge(stored);
                     // A slow system gets half the load of one client.

@@ -24,6 +24,7 @@ use super::{
     attempts::Attempts,
     backlog::Backlog,
     launcher::{ClientFailure, is_unsupported},
+    meter::Meter,
     pacer::Pacer,
     solo::Solo,
     throttle::Throttle,
@@ -113,6 +114,7 @@ impl ClientSlot {
 pub(super) struct PendingOperation {
     pub(super) invocation: Invocation,
     began: Instant,
+    meter_mark: u64,
     is_final: bool,
     machine: Option<String>,
 }
@@ -136,7 +138,9 @@ pub(crate) struct PoolState {
     pub(crate) pacer: Pacer,
     /// The start of the last change that each machine has acknowledged.
     changes: BTreeMap<String, Instant>,
-    pub(crate) acknowledged_changes: u64,
+    pub(crate) meter: Meter,
+    /// The number of acknowledged changes, except those that uncertain transfers may have served.
+    pub(crate) metered_changes: u64,
     has_one_server: bool,
     ambiguities: Ambiguities,
     /// The number of open operations, ordinary and final.
@@ -236,7 +240,8 @@ impl PoolState {
             early_end: None,
             pacer: Pacer::new(spec.section.time, Instant::now()),
             changes: BTreeMap::new(),
-            acknowledged_changes: 0,
+            meter: Meter::default(),
+            metered_changes: 0,
             has_one_server: machines == 1,
             ambiguities: Ambiguities::default(),
             open: [0, 0],
@@ -288,6 +293,7 @@ impl PoolState {
         Some(PendingOperation {
             invocation,
             began,
+            meter_mark: self.meter.mark(),
             is_final,
             machine,
         })
@@ -447,7 +453,7 @@ impl PoolState {
             let server = answer.node.clone().unwrap_or(own);
             let last = self.changes.entry(server).or_insert(*began);
             *last = (*last).max(*began);
-            self.acknowledged_changes += 1;
+            self.metered_changes += u64::from(self.meter.is_quiet_since(open.meter_mark));
         }
         self.coverage
             .count_operation(name, kind, is_unsupported(answer));

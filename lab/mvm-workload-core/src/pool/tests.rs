@@ -305,6 +305,35 @@ fn working(kind: &str) -> PoolState {
 }
 
 #[test]
+fn a_change_is_not_metered_beside_a_request_of_the_lab_that_has_transfers() {
+    // The lab's request is in parentheses, the change in brackets, and a dot is a transfer.
+    for (events, expected) in [
+        ("[.]", 1),
+        ("(.)[.]", 1),
+        ("([])", 1),
+        ("[(.)]", 0),
+        ("([.])", 0),
+        ("(.[])", 0),
+        ("(.[)]", 0),
+        ("((.)[])", 0),
+    ] {
+        let (mut state, mut open) = (working("unique-ids"), None);
+        let port = std::sync::Arc::<std::sync::atomic::AtomicU64>::default();
+        state.meter = Meter::new(vec![port.clone()]);
+        for event in events.chars() {
+            match event {
+                '(' => state.meter.begin_request(),
+                ')' => state.meter.end_request(),
+                '[' => open = state.invoke(0),
+                ']' => state.complete(0, &open.take().unwrap(), &Answer::ok(json!(1))),
+                _ => _ = port.fetch_add(1, std::sync::atomic::Ordering::Relaxed),
+            }
+        }
+        assert_eq!(state.metered_changes, expected, "{events}");
+    }
+}
+
+#[test]
 fn each_machine_has_a_client_that_only_reads() {
     let machines = "machines = { a = {}, b = {}, c = {} }";
     for (kind, clients, expected) in [

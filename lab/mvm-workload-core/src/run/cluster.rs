@@ -42,7 +42,7 @@ pub(super) struct RunningCluster<'r> {
     pub(super) ready: Vec<String>,
     /// The inputs of the checkpoint that it was restored from.
     restored: Option<String>,
-    ports: Vec<ClientPort>,
+    _ports: Vec<ClientPort>,
 }
 
 impl<'r> RunningCluster<'r> {
@@ -53,11 +53,6 @@ impl<'r> RunningCluster<'r> {
         let started = RunningCluster::reach(run, spec, inputs, is_restored);
         run.step("start the cluster", started.map_err(errors::of_setup))
             .await
-    }
-
-    /// Returns the transfers between all clients and machines since the cluster has formed.
-    pub(super) fn transfers(&self) -> u64 {
-        self.ports.iter().map(ClientPort::transfers).sum()
     }
 
     #[boxed]
@@ -106,7 +101,7 @@ impl<'r> RunningCluster<'r> {
 
             ready,
             restored,
-            ports,
+            _ports: ports,
         };
         if is_restored {
             cluster.ready = cluster.until_ready(spec).await?;
@@ -251,6 +246,7 @@ fn open_ports(
                     state,
                 });
             }
+            addresses.transfers.push(opened.transfers());
             ports.push(opened);
         }
     }

@@ -1,12 +1,14 @@
 //! Notices clients whose operations bypass the machines, and so all faults.
 //!
 //! A connection shows too little: a driver may ask a machine for the cluster's members, and then
-//! use a server on the host. So do bytes, of which heartbeats and questions for the leader have
-//! hundreds. But a client must wait for a server before it acknowledges a change, so changes are
-//! compared with transfers. Reads are not, since a cache or a subscription may serve them.
+//! use a server on the host. So do bytes, of which a heartbeat has hundreds. But a client must wait
+//! for a server before it acknowledges a change, so changes are compared with transfers. Reads are
+//! not, since a cache or a subscription may serve them.
 
 use mvm_check_core::checkers::DataModel;
 use mvm_verdict::{Code, Evidence};
+
+use crate::pool::Transfers;
 
 const BYPASSED: &str = "operations succeeded without traffic to the machines; a client must use \
                         the addresses that it gets in \"open\", and wait for replies";
@@ -16,10 +18,9 @@ const BYPASSED: &str = "operations succeeded without traffic to the machines; a 
 pub(super) struct Exchange {
     /// Only those that succeeded.
     pub(super) operations: u64,
-    /// Those of them that are not reads.
+    /// Those of them that are not reads, and that no uncertain transfer may have served.
     pub(super) changes: u64,
-    /// Between clients and machines, in both directions.
-    pub(super) transfers: u64,
+    pub(super) transfers: Transfers,
 }
 
 impl Exchange {
@@ -33,9 +34,10 @@ impl Exchange {
     ) -> Option<Evidence> {
         // Each client may have had one reply already.
         let changes = (self.changes - before.changes).saturating_sub(clients.into());
-        let transfers = self.transfers - before.transfers;
+        let Transfers { certain, uncertain } = self.transfers;
+        let transfers = certain - before.transfers.certain;
         let has_excess = changes_per_transfer(model).is_some_and(|most| changes > most * transfers);
-        let is_silent = self.transfers == 0 && self.operations > 0;
+        let is_silent = certain + uncertain == 0 && self.operations > 0;
         (has_excess || is_silent)
             .then(|| Evidence::new(Code::NothingTested, BYPASSED).about("connections"))
     }
@@ -59,21 +61,32 @@ mod tests {
 
     #[test]
     fn only_changes_without_transfers_have_bypassed_the_machines() {
-        let at = |(operations, changes, transfers)| Exchange {
+        let at = |(operations, changes, certain, uncertain)| Exchange {
             operations,
             changes,
-            transfers,
+            transfers: Transfers { certain, uncertain },
         };
         // The last number says how many of the models, from the strictest on, notice a bypass.
         for (case, before, after, expected) in [
-            ("requests", (3, 3, 9), (103, 53, 209), 0),
-            ("a proxy that pipelines", (3, 3, 9), (403, 203, 109), 0),
-            ("replies on their way", (3, 3, 9), (6, 6, 9), 0),
-            ("an outage", (3, 3, 9), (3, 3, 9), 0),
-            ("reads from a cache", (3, 0, 9), (9003, 0, 9), 0),
-            ("only heartbeats", (3, 3, 9), (903, 403, 109), 1),
-            ("only a login", (3, 3, 9), (103, 53, 9), 2),
-            ("no connection", (3, 0, 0), (3, 0, 0), 3),
+            ("requests", (3, 3, 9, 0), (103, 53, 209, 0), 0),
+            (
+                "a proxy that pipelines",
+                (3, 3, 9, 0),
+                (403, 203, 109, 0),
+                0,
+            ),
+            ("replies on their way", (3, 3, 9, 0), (6, 6, 9, 0), 0),
+            ("an outage", (3, 3, 9, 0), (3, 3, 9, 0), 0),
+            ("reads from a cache", (3, 0, 9, 0), (9003, 0, 9, 0), 0),
+            ("only heartbeats", (3, 3, 9, 0), (903, 403, 109, 0), 1),
+            ("only a login", (3, 3, 9, 0), (103, 53, 9, 0), 2),
+            (
+                "only the lab's requests",
+                (3, 3, 0, 9),
+                (103, 53, 0, 909),
+                2,
+            ),
+            ("no connection", (3, 0, 0, 0), (3, 0, 0, 0), 3),
         ] {
             let models = [DataModel::Register, DataModel::Custom, DataModel::UniqueIds];
             let found = models.map(|model| at(after).bypass_since(at(before), 3, model).is_some());

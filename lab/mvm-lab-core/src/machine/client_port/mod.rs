@@ -77,9 +77,9 @@ impl ClientPort {
         Arc::clone(&self.route.state)
     }
 
-    /// Returns the number of pieces of data that have passed, in both directions.
-    pub fn transfers(&self) -> u64 {
-        self.route.transfers.load(Ordering::Relaxed)
+    /// Returns the counter of the pieces of data that pass, in both directions.
+    pub fn transfers(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.route.transfers)
     }
 }
 
@@ -120,7 +120,7 @@ impl Machine {
             link: Arc::clone(&self.client_link),
             state: Arc::default(),
             is_used: AtomicBool::new(false),
-            transfers: AtomicU64::new(0),
+            transfers: Arc::default(),
             crowded: Notify::new(),
         });
         serving.spawn(Arc::clone(&route).serve(listener));
@@ -141,7 +141,7 @@ struct Route {
     /// Whether a client has ever connected. A guest does not poll for a port that is not used,
     /// where it may have no server at all.
     is_used: AtomicBool,
-    transfers: AtomicU64,
+    transfers: Arc<AtomicU64>,
     /// Ends connections that their clients have probably left.
     crowded: Notify,
 }

@@ -229,11 +229,11 @@ impl Driver for ClientDriver<'_> {
 
 impl ClientDriver<'_> {
     fn exchange(&self) -> Exchange {
-        let state = self.pool.state();
+        let mut state = self.pool.state();
         Exchange {
             operations: state.coverage.succeeded(),
-            changes: state.acknowledged_changes,
-            transfers: self.cluster.transfers(),
+            changes: state.metered_changes,
+            transfers: state.meter.read(),
         }
     }
 
