@@ -36,7 +36,7 @@ expect '^6\..*deb13' run --image image.tar -- /bin/busybox uname -r
 mvm-ci init workload workload
 expect '^passed in' test workload --time 5s --faults partition --seed 1
 # Switches to the Debian image that the template's comment describes.
-sed -i '/^packages = /d; s/^#   //' workload/topology.toml
+sed -i '/^\[image\]/,/^$/ { /^packages = /d; s/^#   //; }' workload/topology.toml
 sed -i "/^kind = \"debian\"/a suite = \"$suite\"" workload/topology.toml
 # systemd may need more than the default on a busy host.
 sed -i '1i boot_timeout = "20m"' workload/topology.toml
