@@ -27,6 +27,7 @@ mod scripts;
 mod sdk;
 mod segments;
 mod servers;
+mod services;
 mod shared;
 mod streams;
 #[path = "../support/mod.rs"]

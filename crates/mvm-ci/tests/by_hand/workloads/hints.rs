@@ -23,6 +23,27 @@ fn a_loss_after_a_restart_says_if_nothing_is_on_a_disk() {
 }
 
 #[test]
+fn a_loss_after_a_restart_counts_closed_files_in_the_directory_of_a_unit() {
+    let head = TOPOLOGY.split_once("[machines.one]").unwrap().0;
+    for (name, expected) in [("other", true), ("web", false)] {
+        let unit = format!(
+            r#"[machines.one]
+image = "debian"
+[machines.one.units."web.service"]
+Install.WantedBy = "multi-user.target"
+Service.ExecStartPre = "/usr/bin/install -D /dev/null /var/lib/{name}/store"
+Service.ExecStart = "/usr/bin/systemd-socket-activate -a -l 80 /bin/true"
+"#
+        );
+        let test = Test::new(&format!("{head}{unit}"), "values.clear()");
+        let arguments = "test . --faults crash --keep-going --seed 1";
+        let said = test.expect(arguments, 1, "hint: no read ever returned a value");
+        let has_hint = said.contains("on no disk: one restarted");
+        assert_eq!(has_hint, expected, "{said}");
+    }
+}
+
+#[test]
 fn a_pass_names_the_weakest_violated_level() {
     let topology = TOPOLOGY.replace("clients = 1", "clients = 2, consistency = 'sequential'");
     // The client that only reads never sees the registers of the other.

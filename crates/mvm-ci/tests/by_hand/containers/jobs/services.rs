@@ -1,8 +1,11 @@
 //! Jobs with services.
 
+use std::fs;
+
 use serde_json::{Value, json};
 
 use super::{Ci, assert_has};
+use crate::{gitea::Gitea, ports::free_ports};
 
 /// Runs a script as the service `web`, which is healthy once it has written `/tmp/ready`.
 fn with_service(ci: &Ci, script: &str) -> Value {
@@ -16,7 +19,11 @@ fn with_service(ci: &Ci, script: &str) -> Value {
 }
 
 fn ci() -> Ci {
-    Ci::start_for(&json!({ "Env": ["PATH=/bin:/.mvm/tools"] }), 2, "")
+    ci_with("")
+}
+
+fn ci_with(settings: &str) -> Ci {
+    Ci::start_for(&json!({ "Env": ["PATH=/bin:/.mvm/tools"] }), 2, settings)
 }
 
 #[test]
@@ -54,16 +61,21 @@ fn a_service_that_exits_fails_the_job_without_its_output_in_the_error() {
     }
 }
 
-/// The service runs `last_step` on request. The command waits until its port is closed, and a
-/// little longer, because it cannot see when the host learns of the exit.
-fn run_until_service_ends(ci: &Ci, last_step: &str, state: &str) -> (Value, String) {
-    let server = format!(
+/// Returns the script of a service that runs `last_step` on request.
+fn ending_with(last_step: &str) -> String {
+    format!(
         "mkdir /tmp/www; touch /tmp/www/index.html; httpd -h /tmp/www; touch /tmp/ready
          nc -l -p 9 </dev/null; {last_step}"
-    );
-    let script = "until nc web 9 </dev/null; do sleep 0.1; done
-                  while wget -qO- http://web/; do sleep 0.1; done; sleep 3";
-    let id = ci.submit_fields(with_service(ci, &server), script);
+    )
+}
+
+/// Makes that request and waits until the service's port is closed, and a little longer, because a
+/// command cannot see when the service's last process has ended.
+const END_SERVICE: &str = "until nc web 9 </dev/null; do sleep 0.1; done
+                           while wget -qO- http://web/; do sleep 0.1; done; sleep 3";
+
+fn run_until_service_ends(ci: &Ci, last_step: &str, state: &str) -> (Value, String) {
+    let id = ci.submit_fields(with_service(ci, &ending_with(last_step)), END_SERVICE);
     let output = ci.ends(&id, state);
     (ci.show(&id)["job"]["error"].clone(), output)
 }
@@ -74,6 +86,43 @@ fn a_service_that_crashes_fails_a_job_whose_command_succeeds() {
     let (error, _) = run_until_service_ends(&ci, "exit 3", "failed");
     assert_has(&error.to_string(), &["the service web failed meanwhile"]);
     run_until_service_ends(&ci, "exit 0", "completed");
+}
+
+#[test]
+#[ignore = "needs Gitea, which it installs from conda-forge"]
+fn a_deployment_succeeds_although_its_service_crashes() {
+    let directory = tempfile::tempdir().unwrap();
+    let gitea = Gitea::start(directory.path(), free_ports(1)[0]);
+    let ci = ci_with(&(gitea.repository() + "jobs_file = '.mvm-ci.toml'"));
+    gitea.add_webhook(&ci.server);
+    let (image, server) = (ci.path("image.tar"), ending_with("exit 3"));
+    let job = |name: &str, is_deployment: bool| {
+        format!(
+            "[[job]]
+             name = '{name}'
+             image = '{image}'
+             branches = ['main']
+             deployment = {is_deployment}
+             command = '''{END_SERVICE}'''
+             [job.services.web]
+             image = '{image}'
+             command = ['sh', '-ec', '''{server}''']
+             health = ['test', '-e', '/tmp/ready']
+             memory_mib = 128
+             disk_mib = 16\n"
+        )
+    };
+    let jobs = job("test", false) + &job("ship", true);
+    fs::write(directory.path().join("clone/.mvm-ci.toml"), jobs).unwrap();
+    let commit = gitea.push("team", "main", "");
+    for (name, status, state) in [
+        ("test", "failure", "failed"),
+        ("ship", "success", "completed"),
+    ] {
+        let link = gitea.wait_for_status_of(name, &commit, status);
+        let output = ci.ends(link.rsplit('/').next().unwrap(), state);
+        assert_has(&output, &["the service web, which has ended"]);
+    }
 }
 
 #[test]
