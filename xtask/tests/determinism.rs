@@ -15,7 +15,7 @@ const SIMULATED: [&str; 5] = [
 ];
 
 /// Files and folders of those that are exempt, with the reason.
-const ON_HOST: [(&str, &str); 16] = [
+const ON_HOST: [(&str, &str); 17] = [
     (
         "lab/mvm-lab-core/src/inputs/run.rs",
         "it compares the times of the host's files",
@@ -58,6 +58,10 @@ const ON_HOST: [(&str, &str); 16] = [
     (
         "lab/mvm-workload-core/src/clients",
         "they run in the clients' machine",
+    ),
+    (
+        "lab/mvm-workload-core/src/connections.rs",
+        "it watches only clients on the host",
     ),
     (
         "lab/mvm-workload-core/src/preflight.rs",

@@ -35,6 +35,7 @@ pub mod spec;
 pub mod totals;
 
 mod commands;
+mod connections;
 mod dataset;
 mod failed_service;
 mod lost_writes;

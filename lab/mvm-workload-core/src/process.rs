@@ -186,6 +186,14 @@ impl ClientProcess {
         })
     }
 
+    /// Returns the pid of a client on the host.
+    pub(crate) fn pid(&self) -> Option<u32> {
+        match &self.process {
+            Process::Host { child, .. } => Some(child.pid()),
+            Process::Guest(_) => None,
+        }
+    }
+
     /// Passes the assertions of a client on the host to `log`. A machine reports its own.
     pub(crate) fn report_to(&self, log: PropertyLog, source: String) {
         if let Process::Host { assertions, .. } = &self.process {

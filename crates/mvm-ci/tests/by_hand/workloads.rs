@@ -1,6 +1,7 @@
 //! Every way in which a workload ends, on real machines. The system under test is in the clients, so that each test decides what it does.
 
 mod aiming;
+mod bypass;
 mod endurance;
 mod hints;
 mod incidents;
@@ -127,38 +128,6 @@ impl Test {
     fn saved(&self, run: &str) -> Value {
         serde_json::from_str(&self.read(run, "workload.json")).unwrap()
     }
-}
-
-#[test]
-fn a_client_whose_operations_bypass_the_machines_does_not_pass() {
-    let test = Test::new(TOPOLOGY, "pass");
-    let words = "without traffic to the machines";
-    test.expect("test .", 0, words);
-    fs::write(test.0.path().join("topology.toml"), TOPOLOGY).unwrap();
-    test.expect("test . --for 1s --jobs 1", 3, words);
-
-    let greeting = r#"
-    if f == "open":
-        import http.client
-        server = http.client.HTTPConnection(value["address"])
-        server.request("GET", "/", headers={"Padding": "x" * 2000})
-        server.getresponse().read()
-    elif f == "leader":"#;
-    let client = CLIENT.replace("\n    if f == \"leader\":", greeting);
-    test.write("client.py", &client.replace("BUG", "pass"));
-    test.expect("test .", 3, words);
-    let request =
-        "server.request('GET', '/', headers={'P': 'x' * 2000}); server.getresponse().read()";
-    let heartbeat = format!("if count % 50 == 0: {request}");
-    test.write("client.py", &client.replace("BUG", &heartbeat));
-    test.expect("test . --time 5s", 3, words);
-    let unsupported = r#"answer = {"type": "fail", "error": "unsupported"}"#;
-    assert!(client.contains(unsupported));
-    let client = client.replace(unsupported, &format!("for _ in range(4): {request}"));
-    test.write("client.py", &client.replace("BUG", "time.sleep(0.03)"));
-    test.expect("test . --time 5s", 3, words);
-    test.write("client.py", &client.replace("BUG", request));
-    assert!(!test.expect("test . --time 5s", 0, "passed").contains(words));
 }
 
 #[test]

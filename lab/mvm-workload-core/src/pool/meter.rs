@@ -26,6 +26,12 @@ pub(crate) struct Transfers {
     pub(crate) uncertain: u64,
 }
 
+impl Transfers {
+    pub(crate) const fn total(self) -> u64 {
+        self.certain + self.uncertain
+    }
+}
+
 impl Meter {
     pub(super) fn new(ports: Vec<Arc<AtomicU64>>) -> Meter {
         Meter {

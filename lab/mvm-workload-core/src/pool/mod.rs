@@ -39,6 +39,7 @@ use self::{
     turns::Turns,
 };
 use crate::{
+    connections::{ClientPids, ConnectionWatch},
     generator::Mix,
     hunt::Episode,
     load::{Dequeues, Load},
@@ -113,6 +114,7 @@ enum Next {
 pub(crate) struct ClientPool<'s> {
     launcher: ClientLauncher<'s>,
     state: Mutex<PoolState>,
+    pids: ClientPids,
     changed: Notify,
     /// Wakes the observer for an immediate poll.
     leader_wanted: Notify,
@@ -145,6 +147,7 @@ impl<'s> ClientPool<'s> {
         Ok(ClientPool {
             state: Mutex::new(state),
             launcher,
+            pids: ClientPids::default(),
             changed: Notify::new(),
             leader_wanted: Notify::new(),
             rest_ended: Notify::new(),
@@ -164,6 +167,15 @@ impl<'s> ClientPool<'s> {
         )
         .await
         .2
+    }
+
+    /// Starts to watch the connections of a user's clients on the host. Other clients reach only
+    /// the machines.
+    pub(crate) fn watch_connections(&self) -> Option<io::Result<ConnectionWatch>> {
+        let (addresses, plan) = (&self.launcher.addresses, &self.launcher.spec.client.client);
+        let machines = addresses.machines.keys().flat_map(|it| it.parse());
+        (matches!(plan, ClientPlan::Program(_)) && addresses.valid_in.is_none())
+            .then(|| ConnectionWatch::start(machines.collect(), self.pids.clone()))
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, PoolState> {
@@ -365,6 +377,7 @@ impl<'s> ClientPool<'s> {
         let mut backoff = Backoff::new(client);
         loop {
             let mut program = self.open(client, &mut backoff).await;
+            let listed = program.pid().map(|pid| self.pids.list(pid));
             backoff.restarted();
             let pause = loop {
                 self.rest().await;
@@ -377,7 +390,7 @@ impl<'s> ClientPool<'s> {
                 }
             };
             // Its process ends before the next begins.
-            drop(program);
+            drop((listed, program));
             self.back_off(client, &backoff, pause).await;
         }
     }

@@ -139,7 +139,8 @@ pub(crate) struct PoolState {
     /// The start of the last change that each machine has acknowledged.
     changes: BTreeMap<String, Instant>,
     pub(crate) meter: Meter,
-    /// The number of acknowledged changes, except those that uncertain transfers may have served.
+    pub(crate) acknowledged_changes: u64,
+    /// The same, except those that uncertain transfers may have served.
     pub(crate) metered_changes: u64,
     has_one_server: bool,
     ambiguities: Ambiguities,
@@ -241,6 +242,7 @@ impl PoolState {
             pacer: Pacer::new(spec.section.time, Instant::now()),
             changes: BTreeMap::new(),
             meter: Meter::default(),
+            acknowledged_changes: 0,
             metered_changes: 0,
             has_one_server: machines == 1,
             ambiguities: Ambiguities::default(),
@@ -453,6 +455,7 @@ impl PoolState {
             let server = answer.node.clone().unwrap_or(own);
             let last = self.changes.entry(server).or_insert(*began);
             *last = (*last).max(*began);
+            self.acknowledged_changes += 1;
             self.metered_changes += u64::from(self.meter.is_quiet_since(open.meter_mark));
         }
         self.coverage

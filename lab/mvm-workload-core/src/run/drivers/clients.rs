@@ -1,9 +1,10 @@
 //! A workload of clients: their start, the final reads, and the check of their history.
 
-use std::time::Duration;
+use std::{io, net::SocketAddr, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::{BoxFuture, join};
+use mvm_check_core::checkers::Validity;
 use mvm_clock::Instant;
 use mvm_lab_core::{
     fault::NemesisKind,
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use crate::{
+    connections::{ConnectionWatch, Usage},
     nemesis::{FaultInjector, Nemesis, Traffic},
     pool::{ClientFailure, ClientLauncher, ClientPool, PoolState},
     process::ClientProcess,
@@ -22,7 +24,7 @@ use crate::{
         check::{self, Ending},
         cluster::RunningCluster,
         errors,
-        exchange::Exchange,
+        exchange::{self, Exchange},
         fault_phase::FaultPhase,
         final_reads::{self, Recovered},
         members::Members,
@@ -71,6 +73,8 @@ pub(in crate::run) async fn run(run: &Run, requested: &Spec) -> Outcome<Json> {
         machines: &machines,
         observer: Mutex::new(Some(observer)),
         before_faults: Mutex::default(),
+        connections: Mutex::default(),
+        suspect: Mutex::default(),
         ending: Mutex::new(Ending::Aborted),
     };
     let mut unfinished = InterruptReporter {
@@ -116,6 +120,9 @@ struct ClientDriver<'a> {
     /// The client that has run `setup`, until the work begins.
     observer: Mutex<Option<ClientProcess>>,
     before_faults: Mutex<Exchange>,
+    connections: Mutex<Option<io::Result<ConnectionWatch>>>,
+    /// Another server that was used too little for an unknown verdict. It may explain an anomaly.
+    suspect: Mutex<Option<SocketAddr>>,
     ending: Mutex<Ending>,
 }
 
@@ -143,6 +150,7 @@ impl Driver for ClientDriver<'_> {
                 .step("start the clients", self.start_clients(faults))
                 .await?;
             *self.before_faults.lock() = self.exchange();
+            *self.connections.lock() = self.pool.watch_connections();
             Ok(members)
         })
     }
@@ -161,11 +169,7 @@ impl Driver for ClientDriver<'_> {
 
     fn end_faults(&self) -> Outcome {
         self.pool.follow(None);
-        let (before, model) = (*self.before_faults.lock(), self.spec.model.kind);
-        if let Some(evidence) = self
-            .exchange()
-            .bypass_since(before, self.spec.clients, model)
-        {
+        if let Some(evidence) = self.bypass() {
             self.run.report(evidence);
         }
         let state = self.pool.state();
@@ -219,6 +223,11 @@ impl Driver for ClientDriver<'_> {
 
         Box::pin(async move {
             let (history, findings) = check::check(run, self.spec, self.pool, record, ending).await;
+            if let Some(address) = *self.suspect.lock()
+                && history.validity == Validity::Invalid
+            {
+                run.remark(exchange::possible_cause(address));
+            }
             Summary {
                 counts: json!({ "validity": history.validity.to_string(), "exercised": totals }),
                 history: Some((history, findings)),
@@ -232,9 +241,42 @@ impl ClientDriver<'_> {
         let mut state = self.pool.state();
         Exchange {
             operations: state.coverage.succeeded(),
-            changes: state.metered_changes,
+            changes: state.acknowledged_changes,
+            metered_changes: state.metered_changes,
             transfers: state.meter.read(),
         }
+    }
+
+    /// Returns evidence if the operations during the faults may have bypassed the machines.
+    fn bypass(&self) -> Option<Evidence> {
+        let (before, now) = (*self.before_faults.lock(), self.exchange());
+        let (usage, model) = (self.usage(), self.spec.model.kind);
+        if let Some(address) = now.other_server_since(before, &usage, model) {
+            return Some(exchange::other_server(address));
+        }
+        *self.suspect.lock() = exchange::busiest(usage.others.iter().filter(|it| !it.may_be_proxy));
+        now.bypass_since(before, self.spec.clients, model)
+    }
+
+    /// Ends the watch of the clients' connections. Leaves out the servers that a rule allows.
+    fn usage(&self) -> Usage {
+        let Some(watch) = self.connections.lock().take() else {
+            return Usage::default();
+        };
+        let mut usage = watch
+            .and_then(ConnectionWatch::finish)
+            .unwrap_or_else(|error| {
+                self.run
+                    .remark(format!("could not watch the clients' connections: {error}"));
+                Usage::default()
+            });
+        let is_allowed = |evidence| self.run.level(&evidence) == Level::Allow;
+        for servers in [&mut usage.others, &mut usage.backends] {
+            servers.retain(|it| {
+                !is_allowed(exchange::bypassed()) && !is_allowed(exchange::other_server(it.address))
+            });
+        }
+        usage
     }
 
     async fn start_clients(&self, faults: &mut FaultPhase<'_>) -> Outcome {

@@ -1,0 +1,90 @@
+//! Clients whose operations no fault can reach.
+
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    process::{Command, Stdio},
+};
+
+use super::{CLIENT, TOPOLOGY, Test};
+
+/// Prints its port, and serves until its input ends.
+const HOST_SERVER: &str = r#"
+import http.server, sys, threading
+server = http.server.HTTPServer(("127.0.0.1", 0), http.server.BaseHTTPRequestHandler)
+threading.Thread(target=server.serve_forever, daemon=True).start()
+print(server.server_port, flush=True)
+sys.stdin.read()
+"#;
+
+#[test]
+fn a_client_whose_operations_bypass_the_machines_does_not_pass() {
+    let test = Test::new(TOPOLOGY, "pass");
+    let words = "without traffic to the machines";
+    test.expect("test .", 0, words);
+    fs::write(test.0.path().join("topology.toml"), TOPOLOGY).unwrap();
+    test.expect("test . --for 1s --jobs 1", 3, words);
+
+    let greeting = r#"
+    if f == "open":
+        import http.client
+        server = http.client.HTTPConnection(value["address"])
+        server.request("GET", "/", headers={"Padding": "x" * 2000})
+        server.getresponse().read()
+    elif f == "leader":"#;
+    let client = CLIENT.replace("\n    if f == \"leader\":", greeting);
+    test.write("client.py", &client.replace("BUG", "pass"));
+    test.expect("test .", 3, words);
+    let request =
+        "server.request('GET', '/', headers={'P': 'x' * 2000}); server.getresponse().read()";
+    let heartbeat = format!("if count % 50 == 0: {request}");
+    test.write("client.py", &client.replace("BUG", &heartbeat));
+    test.expect("test . --time 5s", 3, words);
+    let unsupported = r#"answer = {"type": "fail", "error": "unsupported"}"#;
+    assert!(client.contains(unsupported));
+    let client = client.replace(unsupported, &format!("for _ in range(4): {request}"));
+    test.write("client.py", &client.replace("BUG", "time.sleep(0.03)"));
+    test.expect("test . --time 5s", 3, words);
+    test.write("client.py", &client.replace("BUG", request));
+    assert!(!test.expect("test . --time 5s", 0, "passed").contains(words));
+}
+
+#[test]
+fn a_client_that_goes_on_to_a_server_on_the_host_does_not_pass() {
+    let mut server = Command::new("python3")
+        .args(["-c", HOST_SERVER])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut port = BufReader::new(server.stdout.take().unwrap()).lines();
+    let other = format!("127.0.0.1:{}", port.next().unwrap().unwrap());
+    let opening = r#"
+    if f == "open":
+        import http.client
+        def get(address):
+            server = http.client.HTTPConnection(address)
+            server.request("GET", "/")
+            server.getresponse().read()
+        machine, kept = value["address"], None
+    elif f == "leader":"#;
+    let client = CLIENT.replace("\n    if f == \"leader\":", opening);
+    let test = Test::new(TOPOLOGY, "pass");
+    let run = |topology: &str, work: &str, code, words: &str| {
+        fs::write(test.0.path().join("topology.toml"), topology).unwrap();
+        let work = format!("get(machine); {work}");
+        test.write("client.py", &client.replace("BUG", &work));
+        test.expect("test . --time 5s", code, words)
+    };
+    let redirect = format!("get({other:?})");
+    let rule = format!("allow.nothing-tested = [{other:?}]");
+    let said = run(TOPOLOGY, &redirect, 3, &format!("a server at {other}"));
+    assert!(said.contains(&rule), "{said}");
+    run(&format!("verdict.{rule}{TOPOLOGY}"), &redirect, 0, "passed");
+    run(TOPOLOGY, &format!("count % 50 or {redirect}"), 0, "passed");
+    let loss = "kept = kept or http.client.HTTPConnection(OTHER); kept.sock or kept.connect(); values.clear()";
+    let loss = loss.replace("OTHER", &format!("{other:?}"));
+    run(TOPOLOGY, &loss, 1, &format!("connected to {other}"));
+    assert!(server.wait().unwrap().success());
+}
