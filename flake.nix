@@ -1,7 +1,7 @@
 {
   description = "Tests replicated services on clusters of virtual machines, and runs jobs";
 
-  inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
+  inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-unstable";
 
   outputs =
     { nixpkgs, ... }:
@@ -29,10 +29,10 @@
       devShells = forEachSystem (pkgs: {
         default = pkgs.mkShell {
           packages = [
-            pkgs.cargo
-            pkgs.clippy
-            pkgs.rustc
-            pkgs.rustfmt
+            pkgs.rustPackages_1_100.cargo
+            pkgs.rustPackages_1_100.clippy
+            pkgs.rustPackages_1_100.rustc
+            pkgs.rustPackages_1_100.rustfmt
             # What tests and scenarios start.
             pkgs.e2fsprogs
             pkgs.python3

@@ -2,12 +2,16 @@
 
 {
   lib,
-  rustPlatform,
+  rustPackages,
+  # nixpkgs has this one beside an older default, and drops it when the default is newer.
+  rustPackages_1_100 ? rustPackages,
   glibc,
   installShellFiles,
 }:
 
 let
+  inherit (rustPackages_1_100) rustPlatform;
+
   common = {
     inherit ((lib.importTOML ../Cargo.toml).workspace.package) version;
     # What the program is built from: a change of the documentation builds nothing again.

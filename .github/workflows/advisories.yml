@@ -21,7 +21,7 @@ jobs:
         # Every folder with a Cargo.lock.
         workspace: [., fuzz, guests]
     runs-on: ubuntu-24.04
-    container: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+    container: rust:1.100.0-bookworm@sha256:ade39a710ef85f3506cffcfec3e8a24ba090badef1dff2fb798f71d878833fea
     timeout-minutes: 30
     permissions:
       contents: read # to check out the sources
@@ -31,7 +31,7 @@ jobs:
           persist-credentials: false
       - name: Install cargo-deny
         # Cargo verifies the checksum of each crate.
-        run: cargo install cargo-deny --locked --version 0.19.0
+        run: cargo install cargo-deny --locked --version 0.22.3
       - name: Check
         working-directory: ${{ matrix.workspace }}
         run: cargo deny --all-features check advisories

@@ -34,7 +34,7 @@ jobs:
     name: Build the programs and list the parts
     runs-on: ubuntu-24.04
     # The same image as below, because the parts run the programs that this job builds.
-    container: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+    container: rust:1.100.0-bookworm@sha256:ade39a710ef85f3506cffcfec3e8a24ba090badef1dff2fb798f71d878833fea
     timeout-minutes: 60
     permissions:
       contents: read # to check out the sources
@@ -82,7 +82,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       # One scenario installs our packages on Debian 12, so they must be built there.
-      image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+      image: rust:1.100.0-bookworm@sha256:ade39a710ef85f3506cffcfec3e8a24ba090badef1dff2fb798f71d878833fea
       # Machines use /dev/kvm, image builds mount file systems, and killed processes need a parent
       # that reaps them.
       options: --privileged --init

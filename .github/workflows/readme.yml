@@ -17,7 +17,7 @@ jobs:
     name: Demo and tests
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+      image: rust:1.100.0-bookworm@sha256:ade39a710ef85f3506cffcfec3e8a24ba090badef1dff2fb798f71d878833fea
       # Killed processes need a parent that reaps them.
       options: --init
     timeout-minutes: 60

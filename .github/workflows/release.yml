@@ -39,7 +39,7 @@ jobs:
     container:
       # The build of our container image mounts file systems.
       options: --privileged
-      image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+      image: rust:1.100.0-bookworm@sha256:ade39a710ef85f3506cffcfec3e8a24ba090badef1dff2fb798f71d878833fea
     timeout-minutes: 90
     permissions:
       contents: read # to check out the sources

@@ -116,7 +116,8 @@ fn built_agent() -> PathBuf {
         (copy, output.join("agent"))
     } else {
         // Each configuration of this crate has its own `OUT_DIR`, but all need the same agent.
-        let shared = output.ancestors().nth(2).unwrap_or(&output);
+        // It is `build/PACKAGE/HASH/out`, and cargo owns the entries of `PACKAGE`.
+        let shared = output.ancestors().nth(3).unwrap_or(&output);
         (sources, shared.join("guest-agent"))
     };
     build_agent(&agent, &target_folder);

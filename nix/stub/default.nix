@@ -32,8 +32,6 @@ let
   pkgs =
     lib.genAttrs [
       "busybox"
-      "cargo"
-      "clippy"
       "curl"
       "e2fsprogs"
       "installShellFiles"
@@ -43,8 +41,6 @@ let
       "pkg-config"
       "python3"
       "qemu_kvm"
-      "rustc"
-      "rustfmt"
     ] (name: package name { })
     // {
       inherit lib;
@@ -67,7 +63,10 @@ let
           modules = [ { inherit options; } ] ++ modules;
           arguments = { inherit lib pkgs; };
         };
-      rustPlatform.buildRustPackage = parts: package parts.pname parts;
+      rustPackages = lib.genAttrs [ "cargo" "clippy" "rustc" "rustfmt" ] (name: package name { }) // {
+        rustPlatform.buildRustPackage = parts: package parts.pname parts;
+      };
+      rustPackages_1_100 = pkgs.rustPackages;
       testers.runNixOSTest =
         test:
         let

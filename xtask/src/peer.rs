@@ -33,9 +33,12 @@ pub(crate) async fn install(runner: &mut Runner) -> anyhow::Result<PathBuf> {
     let mut npm = Command::new("npm");
     // None of their scripts is needed.
     npm.args(["install", "--ignore-scripts", "--no-package-lock"])
-        .args(["--no-audit", "--no-fund"])
+        .args(["--no-audit", "--no-fund", "--engine-strict"])
         .current_dir(&folder);
-    runner.run("the peer", npm).await?;
+    runner
+        .run("the peer", npm)
+        .await
+        .context("the peer needs Node.js 26 and npm")?;
     fs::write(folder.join(INSTALLED), packages)?;
     Ok(folder)
 }

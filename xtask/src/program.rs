@@ -54,7 +54,7 @@ pub(crate) fn demo_packages() -> anyhow::Result<BTreeSet<String>> {
     Ok(trees.into_iter().next().unwrap_or_default())
 }
 
-/// Cargo's programs are hard links into `deps`, and the demo's copy is not.
+/// Cargo's programs are hard links into `build`, and the demo's copy is not.
 fn has_complete_build(program: &Path) -> bool {
     fs::metadata(program).is_ok_and(|file| file.nlink() > 1)
 }

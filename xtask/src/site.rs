@@ -10,7 +10,7 @@ use crate::runner::Runner;
 use crate::{search, talk};
 
 const MDBOOK: &str = "mdbook";
-const MDBOOK_VERSION: &str = "0.5.2";
+const MDBOOK_VERSION: &str = "0.5.4";
 
 /// The crates of `docs/rust-api.md`.
 const CRATES: [&str; 4] = ["mvm-test", "mvm-lab", "mvm-workload", "mvm-check"];

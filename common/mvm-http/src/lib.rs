@@ -13,7 +13,7 @@ pub use http_body_util::Full;
 pub use hyper::{Request, Response, body::Bytes};
 
 #[cfg(feature = "reqwest")]
-pub use self::tls::{build_client, install_crypto_provider};
+pub use self::tls::{build_client, crypto_provider, install_crypto_provider};
 pub use self::{
     causes::with_causes,
     connection::{Connection, SendError},

@@ -1,7 +1,9 @@
 //! The TLS set-up of reqwest clients.
 
+use std::sync::Arc;
+
 use reqwest::{Client, ClientBuilder};
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 
 use crate::causes::with_causes;
 
@@ -21,5 +23,14 @@ pub fn build_client(builder: impl Fn() -> ClientBuilder) -> Result<Client, reqwe
 /// Selects ring for TLS, unless the process already has a provider. reqwest needs one to build a
 /// client.
 pub fn install_crypto_provider() {
-    let _ = ring::default_provider().install_default();
+    let _ = Arc::unwrap_or_clone(crypto_provider()).install_default();
+}
+
+/// Returns the cryptography for TLS.
+#[expect(
+    deprecated,
+    reason = "iroh and rcgen use ring, and a second library takes long to build"
+)]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
 }

@@ -79,7 +79,7 @@ pub(crate) struct ProbeResult {
 
 /// Encodes a message as a frame, which may exceed [`FRAME_BYTES_MAX`].
 pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
-    let body = postcard::to_stdvec(message).expect("every message can be serialized");
+    let body = postcard::to_vec(message).expect("every message can be serialized");
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
     [&length.to_le_bytes(), body.as_slice()].concat()
 }

@@ -66,7 +66,7 @@ impl From<NodeAddress> for Ticket {
 
 impl fmt::Display for Ticket {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut bytes = postcard::to_stdvec(&self.0).map_err(|_| fmt::Error)?;
+        let mut bytes = postcard::to_vec(&self.0).map_err(|_| fmt::Error)?;
         bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
         let word = BASE32_NOPAD.encode(&bytes).to_ascii_lowercase();
         write!(formatter, "{PREFIX}{VERSION}{word}")

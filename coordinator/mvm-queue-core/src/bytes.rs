@@ -15,9 +15,9 @@ impl Hex {
     /// The bytes.
     pub fn bytes(&self) -> Vec<u8> {
         let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0);
-        self.0
-            .as_bytes()
-            .chunks_exact(2)
+        let (pairs, _) = self.0.as_bytes().as_chunks::<2>();
+        pairs
+            .iter()
             .map(|pair| u8::try_from(digit(pair[0]) * 16 + digit(pair[1])).unwrap_or(0))
             .collect()
     }

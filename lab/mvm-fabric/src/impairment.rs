@@ -286,7 +286,7 @@ mod tests {
     #[track_caller]
     fn check_probability(value: f64, valid: bool) {
         assert_eq!(Probability::new(value).is_ok(), valid);
-        let file = postcard::to_stdvec(&value).unwrap();
+        let file = postcard::to_vec(&value).unwrap();
         assert_eq!(postcard::from_bytes::<Probability>(&file).is_ok(), valid);
     }
 
@@ -311,7 +311,7 @@ mod tests {
     #[track_caller]
     fn check_latency(given: Duration, valid: bool) {
         assert_eq!(Latency::new(given).is_ok(), valid);
-        let file = postcard::to_stdvec(&given).unwrap();
+        let file = postcard::to_vec(&given).unwrap();
         assert_eq!(postcard::from_bytes::<Latency>(&file).is_ok(), valid);
     }
 
@@ -343,7 +343,7 @@ mod tests {
             ..Impairment::NONE
         };
         assert!(!lossy.is_none());
-        let file = postcard::to_stdvec(&lossy).unwrap();
+        let file = postcard::to_vec(&lossy).unwrap();
         assert_eq!(postcard::from_bytes::<Impairment>(&file).unwrap(), lossy);
     }
 }

@@ -203,11 +203,16 @@ fn runs() -> PathBuf {
     if let Some(runs) = mvm_machine_core::path_variable::read(RUNS_VARIABLE) {
         return runs;
     }
-    // Such as target/debug/deps/cluster-1f2e3d.
     let program = std::env::current_exe().unwrap_or_default();
-    let is_cargos = program.parent().is_some_and(|deps| deps.ends_with("deps"));
-    let target = program.ancestors().nth(3).filter(|_| is_cargos);
+    let target = target_directory(&program);
     target.unwrap_or(Path::new("")).join(DEFAULT_RUNS_FOLDER)
+}
+
+/// Returns `target` for a test program such as `target/debug/build/PACKAGE/1f2e3d/out/cluster-1f2e3d`.
+fn target_directory(program: &Path) -> Option<&Path> {
+    let ancestor = |level: usize| program.ancestors().nth(level);
+    let is_cargos = ancestor(1)?.ends_with("out") && ancestor(4)?.ends_with("build");
+    ancestor(6).filter(|_| is_cargos)
 }
 
 /// Returns a listener that prints events. It omits a failing verdict, which the panic reports.
@@ -231,5 +236,23 @@ impl Write for TestOutput {
 
     fn flush(&mut self) -> io::Result<()> {
         io::stdout().flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails when cargo changes where it puts test programs.
+    #[test]
+    fn runs_go_into_the_target_directory() {
+        let program = std::env::current_exe().unwrap();
+        let target = target_directory(&program).unwrap();
+        assert!(
+            target.join("CACHEDIR.TAG").is_file(),
+            "{}",
+            target.display()
+        );
+        assert_eq!(target_directory(Path::new("/a/b/c/d/e/out/test")), None);
     }
 }

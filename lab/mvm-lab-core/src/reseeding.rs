@@ -28,7 +28,7 @@ pub(crate) async fn follow_path(lab: &Lab) -> Infallible {
 /// Calls `reseed` with each seed of the run's path. The next seed cancels a call that still waits.
 pub(crate) async fn on_each_seed<F: Future<Output = ()>>(reseed: impl Fn(u64) -> F) -> Infallible {
     let Some(conductor) = Conductor::current() else {
-        return std::future::pending().await;
+        std::future::pending().await
     };
     let mut seen = 0;
     let mut seed = next_seed(&conductor, &mut seen).await;

@@ -277,7 +277,7 @@ impl Links {
             // An object file, as BPF programs and kernel modules are: nothing that ld.so loads.
             return Ok(links);
         }
-        if header.e_machine(LittleEndian) != GUEST.elf_machine {
+        if header.e_machine(LittleEndian).0 != GUEST.elf_machine {
             return Err(format!(
                 "it is for machine type {}",
                 header.e_machine(LittleEndian)

@@ -43,3 +43,6 @@ pub mod stepping;
 
 mod build_machine;
 mod qemu;
+
+// Only the build script needs it, for the path of its sources.
+use mvm_voidstar as _;

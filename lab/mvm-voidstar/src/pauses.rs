@@ -82,9 +82,7 @@ impl Pauses {
         let spend = |spent: u64| {
             (spent + reserve <= now).then(|| spent.max(now.saturating_sub(CREDIT)) + 2 * length)
         };
-        self.spent_until
-            .fetch_update(Relaxed, Relaxed, spend)
-            .ok()?;
+        self.spent_until.try_update(Relaxed, Relaxed, spend).ok()?;
         self.count.fetch_add(1, Relaxed);
         let end = until.min(now + length);
         while now < end && self.is_on() {

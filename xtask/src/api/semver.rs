@@ -13,7 +13,7 @@ use crate::talk;
 /// The latest release.
 const BASELINE: &str = "e267d37b";
 const TOOL: &str = "cargo-semver-checks";
-const TOOL_VERSION: &str = "0.51.0";
+const TOOL_VERSION: &str = "0.52.0";
 
 pub(crate) async fn semver(runner: &mut Runner) -> anyhow::Result<()> {
     need_pinned_rustdoc()?;

@@ -174,7 +174,8 @@ fn phases(run: &Run, progress: &Progress) -> anyhow::Result<Vec<Sample>> {
     if progress.ends.len() > 1
         && let Some(branch_ms) = branch_ms(&run.output()?)
     {
-        let forming = bounds.chunks_exact(4).map(|run| cost(run[0].0, run[1].0).1);
+        let (runs, _) = bounds.as_chunks::<4>();
+        let forming = runs.iter().map(|run| cost(run[0].0, run[1].0).1);
         // Some episodes form a new cluster, or change its leader.
         let on_tape = forming.skip(1).fold(f64::INFINITY, f64::min);
         let (live, _) = cost(bounds[0].0, bounds[1].0);

@@ -238,10 +238,7 @@ pub(crate) async fn bench(runner: &mut Runner, options: BenchOptions) -> anyhow:
         // These need nothing of the host.
         Subject::Check | Subject::Pushes | Subject::Workers => {}
         // These need no machines, so no kernel.
-        Subject::Flow => {
-            setup::install(runner, &[Purpose::FlowBench], &[]).await?;
-            peer = Some(peer::install(runner).await?);
-        }
+        Subject::Flow => peer = Some(peer::install(runner).await?),
         Subject::Queue => setup::install(runner, &[Purpose::QueueBench], &[]).await?,
     }
     let programs = Program::all_of(options.subject);

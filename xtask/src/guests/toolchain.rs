@@ -176,15 +176,13 @@ async fn build_library(runner: &mut Runner, toolchain: &Path) -> anyhow::Result<
     runner.run("guests: standard library", command).await?;
     let library = toolchain.join("usr/lib/rustlib").join(TARGET).join("lib");
     fs::create_dir_all(&library)?;
-    for entry in fs::read_dir(target.join(TARGET).join("release/deps"))? {
-        let path = entry?.path();
-        if let (Some(name), Some("rlib")) = (
-            path.file_name(),
-            path.extension().and_then(|end| end.to_str()),
-        ) {
-            fs::rename(&path, library.join(name))?;
-        }
-    }
+    let mut collect = Command::new("find");
+    collect
+        .arg(target.join(TARGET).join("release/build"))
+        .args(["-name", "*.rlib", "-exec", "mv", "-t"])
+        .arg(&library)
+        .args(["{}", "+"]);
+    runner.run("guests: standard library", collect).await?;
     fs::remove_dir_all(&target)?;
     fs::remove_dir_all(&sources)?;
     Ok(())

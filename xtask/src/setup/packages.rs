@@ -32,8 +32,6 @@ pub(crate) enum Purpose {
     DisksBench,
     /// `bench fabric`.
     FabricBench,
-    /// `bench flow`, which starts a server of its own from npm's registry.
-    FlowBench,
     /// `bench queue`, which starts a server of its own.
     QueueBench,
 }
@@ -271,18 +269,6 @@ const PACKAGES: &[Package] = &[
         "iperf3",
         "iperf3",
         "the speed between guests cannot be measured",
-    ),
-    package(
-        Purpose::FlowBench,
-        "node",
-        "nodejs",
-        "workflows cannot be compared with their peer",
-    ),
-    package(
-        Purpose::FlowBench,
-        "npm",
-        "npm",
-        "workflows cannot be compared with their peer",
     ),
     // The server's programs are in no folder of `PATH`; this one, which comes with them, is.
     package(

@@ -27,7 +27,7 @@ let
     )'';
     inherit (parts) passthru;
   };
-  package = pkgs.callPackage ./nix/package.nix { rustPlatform.buildRustPackage = build; };
+  package = pkgs.callPackage ./nix/package.nix { rustPackages_1_100.rustPlatform.buildRustPackage = build; };
 in {
   inherit (package) files;
   script = concatStringsSep "\n" [ package.passthru.agent.script package.script ];

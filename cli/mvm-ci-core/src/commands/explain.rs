@@ -148,7 +148,7 @@ pub(super) async fn explain(mut arguments: ExplainArgs) -> CommandResult<Command
     run::print_text(arguments.json, notice)?;
     let mut outcome = match ended {
         Err(error) => {
-            print_error(&error);
+            let _ = print_error(&error);
             CommandOutcome::of_error(&error)
         }
         Ok(Ending::Interrupted) => CommandOutcome::new(INTERRUPTED),

@@ -52,7 +52,7 @@ impl<'a> Budget<'a> {
 }
 
 fn spend(left: &AtomicU64, amount: u64) -> Option<()> {
-    let result = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+    let result = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
         left.checked_sub(amount)
     });
     result.ok().map(drop)

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use mvm_http::crypto_provider;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -44,7 +45,9 @@ pub(super) fn config(
         }
     }
     let verifier = Verifier::new(trusted).ok_or_else(|| Failure::Untrusted(host.to_owned()))?;
-    let builder = ClientConfig::builder()
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     for path in files(folders, host, "cert") {
@@ -131,7 +134,9 @@ impl Verifier {
     fn new(trusted: Vec<CertificateDer<'static>>) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let standard = WebPkiServerVerifier::builder(roots.into()).build().ok()?;
+        let standard = WebPkiServerVerifier::builder_with_provider(roots.into(), crypto_provider())
+            .build()
+            .ok()?;
         Some(Self { standard, trusted })
     }
 }

@@ -30,7 +30,9 @@ async fn registry(
 ) -> (String, Place) {
     let plain = Server::start(|request| serve(&TestImage::with("x"), request)).await;
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let config = ServerConfig::builder()
+    let config = ServerConfig::builder_with_provider(mvm_http::crypto_provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_client_cert_verifier(clients)
         .with_single_cert(vec![certificate.clone()], key);
     let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
@@ -84,7 +86,10 @@ async fn a_private_authority_and_a_client_certificate_are_used() {
     let issued = parameters.signed_by(&key, &issuer).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(issuer.der().clone()).unwrap();
-    let clients = WebPkiClientVerifier::builder(roots.into()).build().unwrap();
+    let clients =
+        WebPkiClientVerifier::builder_with_provider(roots.into(), mvm_http::crypto_provider())
+            .build()
+            .unwrap();
     let (host, place) = registry(issued.der(), &key, clients).await;
     place.write(&format!("{host}/ca.crt"), issuer.pem());
     place.write(&format!("{host}/client.cert"), issued.pem());

@@ -13,7 +13,7 @@ use tokio::{
 };
 use tokio_rustls::{
     TlsAcceptor,
-    rustls::{ServerConfig, crypto::ring, pki_types::PrivatePkcs8KeyDer},
+    rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer},
 };
 
 /// A new certificate for a host, and what serves with it.
@@ -22,7 +22,7 @@ fn certified(host: &str) -> (String, TlsAcceptor) {
     let params = CertificateParams::new(vec![host.to_owned()]).unwrap();
     let certificate = params.self_signed(&key).unwrap();
     let private = PrivatePkcs8KeyDer::from(key.serialize_der());
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(mvm_http::crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use mvm_http::crypto_provider;
 use parking_lot::RwLock;
 use tokio::net::TcpStream;
 use tokio_rustls::{
@@ -14,7 +15,7 @@ use tokio_rustls::{
 };
 
 use super::{
-    files::{TlsError, authorities, identity, provider},
+    files::{TlsError, authorities, identity},
     secret::Shared,
 };
 use crate::config::Secret;
@@ -101,7 +102,7 @@ impl Files {
     fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         let Self { ca, cert, key } = self;
         let (chain, private) = identity(cert, key)?;
-        let mut config = ClientConfig::builder_with_provider(provider())
+        let mut config = ClientConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError::new(ca, error))?
             .with_root_certificates(authorities(ca)?)

@@ -1,10 +1,9 @@
 //! Certificates and keys in PEM files.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
 
 use tokio_rustls::rustls::{
-    self, RootCertStore,
-    crypto::CryptoProvider,
+    RootCertStore,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 
@@ -23,11 +22,6 @@ impl TlsError {
             problem: problem.to_string(),
         }
     }
-}
-
-/// What computes.
-pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// Reads a certificate, with those that lead from it to an authority, and its key.

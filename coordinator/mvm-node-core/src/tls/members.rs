@@ -4,6 +4,7 @@
 
 use std::{path::Path, sync::Arc};
 
+use mvm_http::crypto_provider;
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio_rustls::rustls::{
@@ -17,7 +18,7 @@ use tokio_rustls::rustls::{
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
 
-use super::files::{TlsError, authorities, provider};
+use super::files::{TlsError, authorities};
 
 /// The part of a verifier that changes while the node runs.
 #[derive(Debug, Default)]
@@ -43,8 +44,10 @@ impl Members {
         hosts: &[String],
         recorded: Arc<RecordedHosts>,
     ) -> Result<Self, TlsError> {
-        let verifier =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(authorities(ca)?), provider());
+        let verifier = WebPkiServerVerifier::builder_with_provider(
+            Arc::new(authorities(ca)?),
+            crypto_provider(),
+        );
         let hosts = hosts.iter().map(|host| ServerName::try_from(host.clone()));
         Ok(Self {
             recorded,

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use mvm_http::crypto_provider;
 use tokio_rustls::rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
     client::{
@@ -23,7 +24,6 @@ use tokio_rustls::rustls::{
     version::TLS13,
 };
 
-use super::files::provider;
 use crate::config::Secret;
 
 /// What is before the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410).
@@ -44,7 +44,7 @@ impl Shared {
             secret.expose().as_bytes(),
         );
         let private = PrivatePkcs8KeyDer::from([&ED25519[..], &seed].concat());
-        let provider = provider();
+        let provider = crypto_provider();
         let key = provider
             .key_provider
             .load_private_key(PrivateKeyDer::Pkcs8(private))?;
@@ -64,7 +64,7 @@ impl Shared {
 
     pub(super) fn client(&self) -> Result<ClientConfig, Error> {
         let shown = AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&self.key));
-        let config = ClientConfig::builder_with_provider(provider())
+        let config = ClientConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(Arc::clone(&self.known) as _)
@@ -74,7 +74,7 @@ impl Shared {
 
     pub(super) fn server(&self) -> Result<ServerConfig, Error> {
         let shown = AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&self.key));
-        let config = ServerConfig::builder_with_provider(provider())
+        let config = ServerConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(Arc::clone(&self.known) as _)
             .with_cert_resolver(Arc::new(shown));

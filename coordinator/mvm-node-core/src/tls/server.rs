@@ -6,11 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use mvm_http::crypto_provider;
 use parking_lot::RwLock;
 use tokio_rustls::{TlsAcceptor, rustls::ServerConfig};
 
 use super::{
-    files::{TlsError, certificates, identity, provider},
+    files::{TlsError, certificates, identity},
     members::{Members, RecordedHosts},
     secret::Shared,
     validity::{Expiry, earliest_expiry},
@@ -137,7 +138,7 @@ impl Files {
             chain: earliest_expiry(&chain),
             authorities: None,
         };
-        let builder = ServerConfig::builder_with_provider(provider())
+        let builder = ServerConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError::new(Path::new("this host"), error))?;
         let builder = match &self.members {

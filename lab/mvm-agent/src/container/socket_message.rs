@@ -68,7 +68,7 @@ impl SocketMessage {
 
     /// Encodes a message with this address.
     pub fn encode(self, event: SocketEvent, content: &[u8]) -> Vec<u8> {
-        let header = postcard::to_stdvec(&Self { event, ..self }).expect("numbers can be encoded");
+        let header = postcard::to_vec(&Self { event, ..self }).expect("numbers can be encoded");
         [&MARKER, &header[..], content].concat()
     }
 

@@ -99,9 +99,10 @@ fn ethernet(target: HardwareAddress, source: HardwareAddress, kind: [u8; 2]) -> 
 /// The ones' complement sum over a pseudo-header and a message of even length whose checksum is zero.
 fn icmp_checksum(source: Ipv6Addr, target: Ipv6Addr, message: &[u8]) -> u16 {
     let words = |bytes: &[u8]| -> u32 {
-        let pairs = bytes.chunks_exact(2);
+        let (pairs, _) = bytes.as_chunks::<2>();
         pairs
-            .map(|pair| u32::from(pair[0]) << 8 | u32::from(pair[1]))
+            .iter()
+            .map(|pair| u32::from(u16::from_be_bytes(*pair)))
             .sum()
     };
     let pseudo = message.len() as u32 + u32::from(NEXT_HEADER_ICMP);

@@ -236,7 +236,7 @@ pub fn write_hello(hello: &Hello, packet: &mut Vec<u8>) {
 pub fn write_hello_back(back: &HelloBack, packet: &mut Vec<u8>) {
     let mut content = greeting(KIND_HELLO_BACK, back.version, back.nonce);
     if let Some(guest) = &back.guest
-        && let Ok(encoded) = postcard::to_stdvec(guest)
+        && let Ok(encoded) = postcard::to_vec(guest)
     {
         content.extend_from_slice(&encoded);
     }
@@ -274,8 +274,8 @@ pub fn write_frame<M: Serialize>(
         message,
     };
     // Serialising plain data into memory fails only for lengths that no memory holds.
-    let mut content = postcard::to_extend(&header, vec![KIND_FRAME])
-        .map_err(|_| TooLarge { bytes: usize::MAX })?;
+    let mut content = vec![KIND_FRAME];
+    postcard::to_extend(&header, &mut content).map_err(|_| TooLarge { bytes: usize::MAX })?;
     content.extend_from_slice(payload);
     if content.len() > wire::CONTENT_BYTES_MAX {
         return Err(TooLarge {

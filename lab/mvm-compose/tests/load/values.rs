@@ -104,6 +104,8 @@ fn yaml_that_only_compose_accepts_keeps_its_values_and_lines() {
         assert_eq!(service.command.unwrap(), ["x", "y"], "{command}");
         assert_eq!(service.build.unwrap().line, text.lines().count());
     }
+    let unindented = service("command:\n    - 'x\n    y'");
+    assert_eq!(unindented.command.unwrap(), ["x y"]);
     assert_eq!(
         service("command: [é, -, -]").command.unwrap(),
         ["é", "-", "-"]

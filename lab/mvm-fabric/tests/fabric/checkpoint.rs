@@ -29,7 +29,7 @@ fn reattached<const N: usize>(switch: &Switch) -> [Machine; N] {
 /// What a held switch has, written and read, once all that machines sent is in it.
 fn checkpoint(switch: &Switch) -> SwitchState {
     while switch.drain().unwrap().bytes > 0 {}
-    let file = postcard::to_stdvec(&switch.capture().unwrap()).unwrap();
+    let file = postcard::to_vec(&switch.capture().unwrap()).unwrap();
     postcard::from_bytes(&file).unwrap()
 }
 

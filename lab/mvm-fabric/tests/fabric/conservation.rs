@@ -249,7 +249,7 @@ impl Model {
     /// Stations and what machines had got in part are forgotten, and nothing else is.
     fn restore(&mut self) {
         let state = self.segment.capture(self.now);
-        let file = postcard::to_stdvec(&state).unwrap();
+        let file = postcard::to_vec(&state).unwrap();
         let read: SegmentState = postcard::from_bytes(&file).unwrap();
         assert_eq!(read, state);
         self.segment = Segment::restore(LIMITS, &read).unwrap();

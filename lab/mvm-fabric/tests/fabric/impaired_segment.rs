@@ -88,7 +88,7 @@ impl Net {
     }
 
     fn restored(&self) -> Net {
-        let file = postcard::to_stdvec(&self.segment.capture(self.now)).unwrap();
+        let file = postcard::to_vec(&self.segment.capture(self.now)).unwrap();
         let state: SegmentState = postcard::from_bytes(&file).unwrap();
         Net {
             segment: Segment::restore(Limits::DEFAULT, &state).unwrap(),

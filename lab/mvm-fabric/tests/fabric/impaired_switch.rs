@@ -213,7 +213,7 @@ fn a_seed_repeats_a_run() {
 }
 
 fn written(state: &SwitchState) -> SwitchState {
-    postcard::from_bytes(&postcard::to_stdvec(state).unwrap()).unwrap()
+    postcard::from_bytes(&postcard::to_vec(state).unwrap()).unwrap()
 }
 
 #[test]

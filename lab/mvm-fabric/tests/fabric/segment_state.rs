@@ -11,7 +11,7 @@ use crate::support::segment::Net;
 
 /// Makes a segment from the state of another, written and read.
 fn restored(net: &Net) -> Net {
-    let file = postcard::to_stdvec(&net.segment.capture(net.now)).unwrap();
+    let file = postcard::to_vec(&net.segment.capture(net.now)).unwrap();
     let state: SegmentState = postcard::from_bytes(&file).unwrap();
     Net {
         segment: Segment::restore(Limits::DEFAULT, &state).unwrap(),
@@ -135,7 +135,7 @@ fn a_state_no_segment_can_be_in_is_refused() {
         |state| state.ports[2].tally.sent.frames = u64::MAX,
         &counters,
     );
-    let numbers = postcard::to_stdvec(&[0, u64::MAX, 0, 0, 0, 0, 0, 0, 0, 0, 0]).unwrap();
+    let numbers = postcard::to_vec(&[0, u64::MAX, 0, 0, 0, 0, 0, 0, 0, 0, 0]).unwrap();
     let drops: Drops = postcard::from_bytes(&numbers).unwrap();
     check_refused(|state| state.ports[2].tally.dropped_to = drops, &counters);
 }

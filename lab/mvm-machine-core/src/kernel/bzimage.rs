@@ -130,7 +130,7 @@ pub(super) fn unpack(payload: &[u8]) -> Result<Vec<u8>, KernelImageError> {
 }
 
 /// The note that gives QEMU the 32-bit entry point (`XEN_ELFNOTE_PHYS32_ENTRY`).
-const PVH_NOTE: (&[u8], u32) = (b"Xen", 18);
+const PVH_NOTE: (&[u8], elf::NoteType) = (b"Xen", elf::NoteType(18));
 
 fn check_entry_point(kernel: &[u8]) -> Result<(), KernelImageError> {
     let broken = |error: object::Error| KernelImageError::Elf(error.to_string());

@@ -1,5 +1,7 @@
 //! A machine on its way up: QEMU runs, the agent has not answered yet, or systemd is not ready ([`super::systemd`]).
 
+#![expect(clippy::result_large_err, reason = "a boot fails at most once")]
+
 use std::{
     fmt, io,
     os::{fd::OwnedFd, unix::net::UnixStream as StdUnixStream},

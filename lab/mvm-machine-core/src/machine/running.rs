@@ -135,6 +135,7 @@ impl Running {
     ///
     /// The guest refuses while commands or transfers of the conversation are under way; the machine runs on
     /// undisturbed then, and comes back with the error.
+    #[expect(clippy::result_large_err, reason = "the error returns the machine")]
     pub async fn part(self) -> Result<Parted, (Running, AgentError)> {
         match self.agent.part().await {
             Ok(()) => Ok(Parted { parts: self.parts }),

@@ -224,7 +224,7 @@ impl Stepped {
             Ok(sockets) => sockets,
             Err(error) => {
                 tracing::warn!(%error, "could not serve the disks of a machine");
-                return pending().await;
+                pending().await
             }
         };
         poll_fn(|context| {

@@ -247,7 +247,7 @@ impl SharedVolumes {
     pub fn save(&self, folder: &Path) -> io::Result<()> {
         let state = self.state.lock();
         copy_sparse(&self.blocks_file, &folder.join(BLOCKS_FILE)).map_err(io::Error::other)?;
-        let inodes = postcard::to_extend(&state.server, Vec::new()).map_err(io::Error::other)?;
+        let inodes = postcard::to_vec(&state.server).map_err(io::Error::other)?;
         fs::write(folder.join(INODES_FILE), inodes)
     }
 

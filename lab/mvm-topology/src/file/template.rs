@@ -414,6 +414,12 @@ mod tests {
     }
 
     #[test]
+    fn a_list_of_names_is_written_as_json() {
+        let template = "{{ peers | map(attribute='name') | list }}";
+        check(template, expect![[r#"["db1", "db3"]"#]]);
+    }
+
+    #[test]
     fn other_text_stays() {
         check(
             "${#list[@]} $name {name} <&> {% raw %}{{.Id}}{% endraw %}\n",

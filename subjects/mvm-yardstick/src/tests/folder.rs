@@ -75,10 +75,10 @@ impl Folder {
     pub(super) fn lose_power(&mut self, random: &mut Rng) {
         let survival = random.f64();
         for file in &mut self.files {
-            let sectors = file.cached.chunks_exact(SECTOR_BYTES);
-            for (cached, synced) in sectors.zip(file.synced.chunks_exact_mut(SECTOR_BYTES)) {
+            let (sectors, _) = file.cached.as_chunks::<SECTOR_BYTES>();
+            for (cached, synced) in sectors.iter().zip(file.synced.as_chunks_mut().0) {
                 if random.f64() < survival {
-                    synced.copy_from_slice(cached);
+                    *synced = *cached;
                 }
             }
             file.cached.clone_from(&file.synced);

@@ -36,7 +36,9 @@ pub(super) fn check<'a>(
     for read in case.successful_reads() {
         match accounts.balances(&read.answer) {
             Ok(balances) => {
-                last_read = Some(read).filter(|_| !balances.is_empty()).or(last_read);
+                if !balances.is_empty() {
+                    last_read = Some(read);
+                }
                 statements.extend(statement(case, read, balances, &accounts, analysis));
             }
             Err(Unfit::Inexact) => inexact = inexact.or(Some(read)),

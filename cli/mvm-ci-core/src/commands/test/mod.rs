@@ -119,7 +119,7 @@ pub(super) async fn test(arguments: &TestArgs) -> CommandResult<CommandOutcome> 
     } else if let [RunResult { report, .. }] = &done[..]
         && let Err(error) = report
     {
-        print_error(error);
+        let _ = print_error(error);
     }
     let verdict = mvm_verdict::worst(done.iter().map(RunResult::verdict));
     let worst = done.iter().rfind(|done| done.verdict() == verdict);

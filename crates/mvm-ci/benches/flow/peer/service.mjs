@@ -4,13 +4,6 @@
 import http from "node:http";
 import * as restate from "@restatedev/restate-sdk";
 
-// Its SDK wants it; Node.js has it from version 22 on.
-Promise.withResolvers ??= function () {
-  const made = {};
-  made.promise = new this((resolve, reject) => Object.assign(made, { resolve, reject }));
-  return made;
-};
-
 const agent = new http.Agent({ keepAlive: true });
 
 function get(url) {

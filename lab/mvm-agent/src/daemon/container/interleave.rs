@@ -101,8 +101,10 @@ fn signalled_writes(signals: &OwnedFd, records: &mut [u8]) -> io::Result<Vec<Raw
         Err(Errno::AGAIN) => 0,
         other => other?,
     };
-    let records = records[..length].chunks_exact(RECORD_BYTES);
-    let fields = records.filter_map(|record| record[FD..].first_chunk().copied());
+    let (records, _) = records[..length].as_chunks::<RECORD_BYTES>();
+    let fields = records
+        .iter()
+        .filter_map(|record| record[FD..].first_chunk().copied());
     Ok(fields.map(RawFd::from_ne_bytes).collect())
 }
 
