@@ -11,6 +11,7 @@
         aarch64-linux = output nixpkgs.legacyPackages.aarch64-linux;
         x86_64-linux = output nixpkgs.legacyPackages.x86_64-linux;
       };
+      rust = pkgs: pkgs.rustPackages_1_100 or pkgs.rustPackages;
       package = pkgs: pkgs.callPackage ./nix/package.nix { };
     in
     {
@@ -29,10 +30,10 @@
       devShells = forEachSystem (pkgs: {
         default = pkgs.mkShell {
           packages = [
-            pkgs.rustPackages_1_100.cargo
-            pkgs.rustPackages_1_100.clippy
-            pkgs.rustPackages_1_100.rustc
-            pkgs.rustPackages_1_100.rustfmt
+            (rust pkgs).cargo
+            (rust pkgs).clippy
+            (rust pkgs).rustc
+            (rust pkgs).rustfmt
             # What tests and scenarios start.
             pkgs.e2fsprogs
             pkgs.python3

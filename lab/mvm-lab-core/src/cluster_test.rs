@@ -248,11 +248,8 @@ mod tests {
     fn runs_go_into_the_target_directory() {
         let program = std::env::current_exe().unwrap();
         let target = target_directory(&program).unwrap();
-        assert!(
-            target.join("CACHEDIR.TAG").is_file(),
-            "{}",
-            target.display()
-        );
+        let mut profiles = target.read_dir().unwrap().flatten();
+        assert!(profiles.any(|profile| profile.path().join("build/mvm-lab-core").is_dir()));
         assert_eq!(target_directory(Path::new("/a/b/c/d/e/out/test")), None);
     }
 }

@@ -113,6 +113,12 @@ fn yaml_that_only_compose_accepts_keeps_its_values_and_lines() {
 }
 
 #[test]
+fn an_anchor_lasts_into_later_documents() {
+    let text = "services: {a: &base {image: i}}\n---\nservices: {b: *base}";
+    assert_eq!(&*project(text).unwrap().services[1].image.value, "i");
+}
+
+#[test]
 fn own_keys_win_over_merged_ones_and_earlier_over_later() {
     let text = "x-a: &a {image: a, user: a}\nx-b: &b {image: b, tty: true}\nservices:\n  z: {user: own, <<: [*a, *b]}\n  y: *b";
     let services = project(text).unwrap().services;

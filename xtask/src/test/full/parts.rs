@@ -217,7 +217,7 @@ fn script(path: &str) -> Command {
 }
 
 fn relay() -> Command {
-    let mut command = cargo(["install", "iroh-relay@1.4.0", "--features", "server"]);
+    let mut command = cargo(["install", "iroh-relay@1.7.0", "--features", "server"]);
     command.args(["--locked", "--root", "target/iroh-relay"]);
     command
 }
