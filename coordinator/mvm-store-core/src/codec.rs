@@ -7,11 +7,10 @@ use std::{
 };
 
 use bytes::{Buf as _, BufMut as _, Bytes, TryGetError};
-use openraft::{CommittedLeaderId, LeaderId};
 
 use crate::{
     record::{Address, Listing, Record, Stage, VERSION},
-    types::{Incarnation, LogId, Membership, StoredMembership, Vote, record_of, seats},
+    types::{Incarnation, LogId, Membership, StoredMembership, Vote, log_id, record_of, seats},
 };
 
 /// Begins a membership that has a record. Older releases read it as the number of voter sets, and
@@ -59,16 +58,13 @@ pub(crate) fn put_vote(out: &mut Vec<u8>, vote: &Vote) {
 }
 
 pub(crate) fn get_vote(from: &mut Bytes) -> Result<Vote, Malformed> {
-    let leader_id = LeaderId::new(from.try_get_u64_le()?, from.try_get_u64_le()?);
+    let vote = Vote::new(from.try_get_u64_le()?, from.try_get_u64_le()?);
     let committed = match from.try_get_u8()? {
         0 => false,
         1 => true,
         _ => return Err(Malformed),
     };
-    Ok(Vote {
-        leader_id,
-        committed,
-    })
+    Ok(Vote { committed, ..vote })
 }
 
 pub(crate) fn put_log_id(out: &mut Vec<u8>, id: Option<&LogId>) {
@@ -84,8 +80,8 @@ pub(crate) fn get_log_id(from: &mut Bytes) -> Result<Option<LogId>, Malformed> {
     match from.try_get_u8()? {
         0 => Ok(None),
         1 => {
-            let leader = CommittedLeaderId::new(from.try_get_u64_le()?, from.try_get_u64_le()?);
-            Ok(Some(LogId::new(leader, from.try_get_u64_le()?)))
+            let (term, leader) = (from.try_get_u64_le()?, from.try_get_u64_le()?);
+            Ok(Some(log_id(term, leader, from.try_get_u64_le()?)))
         }
         _ => Err(Malformed),
     }
@@ -128,16 +124,7 @@ pub(crate) fn get_membership(from: &mut Bytes) -> Result<Membership, Malformed> 
     for _ in 0..from.try_get_u32_le()? {
         nodes.insert(from.try_get_u64_le()?, Incarnation(from.try_get_u64_le()?));
     }
-    // openraft panics on a voter that is not among the nodes.
-    let known = configs
-        .iter()
-        .flatten()
-        .all(|voter| nodes.contains_key(voter));
-    if known {
-        Ok(Membership::new(configs, seats(nodes, &Arc::new(record))))
-    } else {
-        Err(Malformed)
-    }
+    Membership::new(configs, seats(nodes, &Arc::new(record))).map_err(|_unknown_voter| Malformed)
 }
 
 fn put_record(out: &mut Vec<u8>, record: &Record) {

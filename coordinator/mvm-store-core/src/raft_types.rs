@@ -2,7 +2,7 @@
 
 use crate::{
     database::Copy,
-    types::{Answer, EntryData, Seat},
+    types::{Answer, EntryData, LeaderId, Membership, Seat},
 };
 
 openraft::declare_raft_types!(
@@ -12,10 +12,10 @@ openraft::declare_raft_types!(
         R = Answer,
         NodeId = u64,
         Node = Seat,
-        SnapshotData = Copy,
+        LeaderId = LeaderId,
 );
 
-pub(crate) type Entry = openraft::Entry<RaftTypes>;
-pub(crate) type Payload = openraft::EntryPayload<RaftTypes>;
-pub(crate) type Snapshot = openraft::Snapshot<RaftTypes>;
-pub(crate) type Raft = openraft::Raft<RaftTypes>;
+pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
+pub(crate) type Payload = openraft::EntryPayload<EntryData, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, Copy>;
+pub(crate) type RaftError = openraft::errors::RaftError<RaftTypes>;

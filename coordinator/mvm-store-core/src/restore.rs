@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
-use openraft::CommittedLeaderId;
 use rusqlite::Connection;
 
 use crate::{
@@ -13,7 +12,7 @@ use crate::{
     options::Options,
     record::{Addresses, Listing, Record, Stage, VERSION},
     state::first_path,
-    types::{Incarnation, LogId, Membership, StoredMembership, Vote, seats},
+    types::{Incarnation, Membership, StoredMembership, Vote, log_id, seats},
 };
 
 /// Makes the store of the node that founds it, with a backup as its database. The others have nothing, and get it from this
@@ -65,7 +64,7 @@ fn restore_with(
     record: Record,
 ) -> Result<(), ImportError> {
     fs::create_dir_all(&options.folder)?;
-    let first = LogId::new(CommittedLeaderId::new(1, options.node), 1);
+    let first = log_id(1, options.node, 1);
     let seats = seats(members.clone(), &Arc::new(record));
     let position = Position {
         applied: Some(first),

@@ -7,13 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::Record;
 
-pub(crate) type LogId = openraft::LogId<u64>;
-pub(crate) type Vote = openraft::Vote<u64>;
+/// Ordered by term and then by node, as in every release. A term may have several leaders in turn.
+pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
+pub(crate) type LogId = openraft::LogId<LeaderId>;
+pub(crate) type Vote = openraft::Vote<LeaderId>;
 pub(crate) type Membership = openraft::Membership<u64, Seat>;
-pub(crate) type StoredMembership = openraft::StoredMembership<u64, Seat>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Seat>;
-pub(crate) type StorageError = openraft::StorageError<u64>;
-pub(crate) type StorageIoError = openraft::StorageIOError<u64>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+
+pub(crate) const fn log_id(term: u64, node_id: u64, index: u64) -> LogId {
+    let leader_id = LeaderId { term, node_id };
+    LogId { leader_id, index }
+}
 
 /// Identifies a member's data directory. A node that lost its disk returns with a new incarnation,
 /// which inherits no votes or acknowledgements and must be admitted through the log.
@@ -89,6 +94,12 @@ pub(crate) struct EntryData(pub(crate) Bytes);
 impl fmt::Debug for EntryData {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} bytes", self.0.len())
+    }
+}
+
+impl fmt::Display for EntryData {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, formatter)
     }
 }
 

@@ -72,7 +72,6 @@ impl OwnCopy {
         SnapshotMeta {
             last_log_id: self.position.applied,
             last_membership: self.position.membership.clone(),
-            snapshot_id: self.number.to_string(),
         }
     }
 

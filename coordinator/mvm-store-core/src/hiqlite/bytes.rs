@@ -1,19 +1,15 @@
 //! How hiqlite 0.15 wrote its entries: bincode with fixed numbers, the variants of each type counted in their order.
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::{borrow::Cow, collections::BTreeSet};
 
 use bytes::{Buf as _, Bytes};
 use mvm_queue_core::sql::{Statement, Value};
-use openraft::{CommittedLeaderId, LeaderId};
 
 use crate::{
     codec::Malformed,
     database::Position,
     raft_types::{Entry, Payload},
-    types::{LogId, Membership, Seat, StoredMembership, Vote},
+    types::{LogId, Membership, StoredMembership, Vote, log_id},
     write::Work,
 };
 
@@ -50,15 +46,13 @@ impl HiqliteBytes {
     }
 
     pub(super) fn log_id(&mut self) -> Result<LogId, Malformed> {
-        let leader = CommittedLeaderId::new(self.number()?, self.number()?);
-        Ok(LogId::new(leader, self.number()?))
+        Ok(log_id(self.number()?, self.number()?, self.number()?))
     }
 
     pub(super) fn vote(&mut self) -> Result<Vote, Malformed> {
-        Ok(Vote {
-            leader_id: LeaderId::new(self.number()?, self.number()?),
-            committed: self.is_some()?,
-        })
+        let vote = Vote::new(self.number()?, self.number()?);
+        let committed = self.is_some()?;
+        Ok(Vote { committed, ..vote })
     }
 
     fn maybe_log_id(&mut self) -> Result<Option<LogId>, Malformed> {
@@ -77,15 +71,15 @@ impl HiqliteBytes {
             }
             configs.push(voters);
         }
-        let mut nodes = BTreeMap::new();
+        let mut nodes = Vec::new();
         for _ in 0..self.number()? {
             let node = self.number()?;
             let _same = self.number()?;
             // Where they are is configured.
             let _addresses = (self.bytes()?, self.bytes()?);
-            nodes.insert(node, Seat::default());
+            nodes.push(node);
         }
-        Ok(Membership::new(configs, nodes))
+        Ok(Membership::new_with_defaults(configs, nodes))
     }
 
     /// What the database noted of itself.

@@ -1,7 +1,5 @@
 //! The log as Raft uses it.
 
-#![expect(clippy::result_large_err, reason = "the errors are openraft's")]
-
 use std::{
     fmt::Debug,
     io,
@@ -13,8 +11,8 @@ use std::{
 };
 
 use openraft::{
-    AnyError, LogState, OptionalSend, RaftLogReader,
-    storage::{LogFlushed, RaftLogStorage},
+    LogIdOptionExt as _, LogState, OptionalSend, RaftLogReader,
+    storage::{IOFlushed, RaftLogStorage},
 };
 
 use tokio::sync::{Mutex, MutexGuard, Notify, watch};
@@ -27,7 +25,7 @@ use crate::{
     hang::{Hang, LOG_PATIENCE},
     raft_types::{Entry, RaftTypes},
     sometimes,
-    types::{LogId, StorageError, StorageIoError, Vote},
+    types::{LogId, Vote},
 };
 
 /// What a follower is sent at once, at most; a larger entry goes alone.
@@ -257,9 +255,8 @@ impl LogStore {
         .await
     }
 
-    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
-        let read = self.lock().await.read(from, to, bytes_max);
-        read.map_err(|error| StorageIoError::read_logs(AnyError::new(&error)).into())
+    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        self.lock().await.read(from, to, bytes_max)
     }
 }
 
@@ -267,7 +264,7 @@ impl RaftLogReader<RaftTypes> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
             Bound::Excluded(before) => before + 1,
@@ -281,21 +278,21 @@ impl RaftLogReader<RaftTypes> for LogStore {
         self.read(from, to, usize::MAX).await
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         // The first of all goes alone, so that what a slow link takes long for has one before it (`wire::link`).
         let end = if start == 0 { end.min(1) } else { end };
         self.read(start, end, MESSAGE_BYTES_MAX).await
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.lock().await.vote())
     }
 }
 
 impl RaftLogStorage<RaftTypes> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<RaftTypes>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<RaftTypes>> {
         let log = self.lock().await;
         Ok(LogState {
             last_purged_log_id: log.purged(),
@@ -307,7 +304,7 @@ impl RaftLogStorage<RaftTypes> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
         let saving = self.change(move |_, log| {
             always!(
@@ -318,38 +315,27 @@ impl RaftLogStorage<RaftTypes> for LogStore {
             );
             log.save_vote(vote)
         });
-        let saved = saving.await;
-        saved.map_err(|error| StorageIoError::write_vote(AnyError::new(&error)).into())
+        saving.await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.lock().await.vote())
-    }
-
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<RaftTypes>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<RaftTypes>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().collect();
-        callback.log_io_completed(self.append_now(entries).await);
+        // Raft stops at once for an error that is returned, but goes on for a while if the callback gets it.
+        self.append_now(entries).await?;
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId) -> Result<(), StorageError> {
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         sometimes!("store: entries of a deposed leader are removed");
-        written(self.cut(move |log| log.truncate(from.index)).await)
+        self.cut(move |log| log.truncate(last.next_index())).await
     }
 
-    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
-        written(self.cut(move |log| log.purge(upto)).await)
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        self.cut(move |log| log.purge(upto)).await
     }
-}
-
-fn written(result: io::Result<()>) -> Result<(), StorageError> {
-    result.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)).into())
 }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use openraft::{CommittedLeaderId, LeaderId, storage::RaftLogStorage as _};
+use openraft::storage::RaftLogStorage as _;
 use rand_pcg::{
     Pcg64Mcg,
     rand_core::{Rng as _, SeedableRng as _},
@@ -15,12 +15,12 @@ use crate::{
     planted::{self, Bug},
     raft_types::{Entry, Payload},
     tests::SimulatedDisk,
-    types::{EntryData, LogId, Vote},
+    types::{EntryData, LeaderId, LogId, Vote, log_id},
 };
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     Entry {
-        log_id: LogId::new(CommittedLeaderId::new(term, 1), index),
+        log_id: log_id(term, 1, index),
         payload: Payload::Normal(EntryData(Bytes::from(vec![term as u8; bytes]))),
     }
 }
@@ -90,7 +90,7 @@ fn is_right(seed: u64) -> bool {
             6 => {
                 term += 1;
                 let vote = Vote {
-                    leader_id: LeaderId::new(term, 2),
+                    leader_id: LeaderId { term, node_id: 2 },
                     committed: number % 2 == 0,
                 };
                 log.save_vote(vote).unwrap();

@@ -4,12 +4,15 @@
 //! Any host can claim a node's number. The leader therefore admits only the directory that answers
 //! at its own address for that number, and only while the member that it replaces shows no activity.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::ChangeMembers;
+use openraft::{
+    ChangeMembers, membership::RaftMembershipEdit as _, raft::Precondition, rt::WatchReceiver as _,
+};
 
 use crate::{
     planted::{self, Bug},
+    raft_types::Payload,
     record::{Stage, removal_notice},
     replica::{Replica, members::within, upgrade::runs_older_release},
     sometimes,
@@ -159,13 +162,43 @@ impl Replica {
     pub(crate) async fn change(&self, change: ChangeMembers<u64, Seat>) -> Result<(), String> {
         // A removed voter does not stay as a learner.
         let retain = !matches!(change, ChangeMembers::RemoveVoters(_));
-        let changed = self.raft().change_membership(change, retain);
-        within(async { changed.await.map(drop).map_err(|error| error.to_string()) }).await
+        within(async {
+            self.enter_joint(change.clone()).await?;
+            let changed = self.raft().change_membership(change, retain).await;
+            changed.map(drop).map_err(|error| error.to_string())
+        })
+        .await
+    }
+
+    /// Commits the joint membership for a change of voters. Raft would skip it for a single voter,
+    /// but leaders of all releases are to change voters in the same way.
+    pub(crate) async fn enter_joint(&self, change: ChangeMembers<u64, Seat>) -> Result<(), String> {
+        let failed = |error: &dyn std::error::Error| error.to_string();
+        let raft = self.raft();
+        let basis = raft.with_raft_state(|state| state.membership_state.effective().clone());
+        let basis = basis.await.map_err(|error| failed(&error))?;
+        let goal = change.apply(basis.membership(), true);
+        let goal = goal.map_err(|error| failed(&error))?;
+        let (old, new) = (
+            basis.membership().get_joint_config(),
+            goal.get_joint_config(),
+        );
+        if old.ends_with(new) {
+            return Ok(());
+        }
+        let nodes = goal.nodes().map(|(node, seat)| (*node, seat.clone()));
+        let joint = Membership::new([&old[..], new].concat(), BTreeMap::from_iter(nodes));
+        let joint = joint.map_err(|error| failed(&error))?;
+        let unchanged = Precondition::LastMembershipLogId {
+            last_membership_log_id: *basis.log_id(),
+        };
+        let entered = raft.append_membership(joint, Payload::Blank, [unchanged]);
+        entered.await.map(drop).map_err(|error| failed(&error))
     }
 
     pub(crate) async fn wait_for_log_of(&self, node: u64) -> Result<(), String> {
         let mut metrics = self.raft().metrics();
-        let caught_up = metrics.wait_for(|metrics| {
+        let caught_up = metrics.wait_until(|metrics| {
             let last = metrics.last_log_index.unwrap_or(0);
             let replication = metrics.replication.as_ref();
             let matching = replication.and_then(|nodes| nodes.get(&node).copied().flatten());

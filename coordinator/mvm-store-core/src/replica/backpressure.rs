@@ -1,6 +1,6 @@
 //! Bounds the memory of a follower whose database is slower than its log.
 //!
-//! Raft queues all committed entries for the database in memory. So the follower delays new entries
+//! Raft queues committed entries for the database in memory, whatever their size. So the follower delays new entries
 //! while that queue is long, and they wait in the leader's log. Heartbeats are not delayed.
 //!
 //! It never waits for uncommitted entries, which only further entries may commit.
@@ -20,8 +20,10 @@ impl Replica {
                 return;
             }
             // Uncommitted entries are not queued, and only further entries may commit them.
-            let committed = self.raft().with_raft_state(|state| state.committed).await;
-            if !matches!(committed, Ok(Some(committed)) if committed.index > index) {
+            let committed = self
+                .raft()
+                .with_raft_state(|state| state.local_committed().copied());
+            if !matches!(committed.await, Ok(Some(committed)) if committed.index > index) {
                 return;
             }
             tokio::select! {

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Weak, time::Duration};
 
+use openraft::rt::WatchReceiver as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
@@ -84,7 +85,12 @@ pub(crate) async fn keep_small(replica: Weak<Replica>) {
 
 /// On a leader, returns the index of the last entry of each follower that answers.
 fn follower_positions(replica: &Replica) -> Vec<u64> {
-    let followers = replica.raft().metrics().borrow().replication.clone();
+    let followers = replica
+        .raft()
+        .metrics()
+        .borrow_watched()
+        .replication
+        .clone();
     let position = |(node, matching): (u64, Option<LogId>)| {
         let silence = replica.links().answered.age(node)?;
         (silence < SILENCE_MAX).then_some(matching?.index)
@@ -119,7 +125,7 @@ pub(crate) async fn shorten(replica: &Replica, upto: u64) -> Option<()> {
     let upto = upto.min(applied);
     raft.trigger().snapshot().await.ok()?;
     let mut metrics = raft.metrics();
-    let synced = metrics.wait_for(|metrics| {
+    let synced = metrics.wait_until(|metrics| {
         metrics.running_state.is_err() || metrics.snapshot.is_some_and(|last| last.index >= upto)
     });
     drop(timeout(SYNC_TIMEOUT, synced).await.ok()?.ok()?);

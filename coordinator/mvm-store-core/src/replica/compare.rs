@@ -102,8 +102,7 @@ impl Replica {
 
     async fn compare_doubting(&self, suspect: Option<u64>) -> Result<Compared, WriteError> {
         let mut counted = self.state().digest();
-        let written = self.raft().client_write(Work::Compare.encode()).await;
-        let written = written.map_err(|error| WriteError::Unknown(error.to_string()))?;
+        let written = self.propose(Work::Compare.encode()).await?;
         let index = written.log_id.index;
         let give_up_at = Instant::now() + COUNT_TIMEOUT;
         let own = counted.wait_for(|digest| digest.is_some_and(|digest| digest.index >= index));

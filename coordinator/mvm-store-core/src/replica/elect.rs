@@ -7,7 +7,7 @@
 //! In turn, a leader that no majority answers steps down. Otherwise the followers that it still reaches would refuse their votes
 //! to a majority that could serve.
 //!
-//! openraft 0.9 does not do that. Stepping down takes `election_min_ms` plus `election_max_ms` and
+//! openraft does not do that. Stepping down takes `election_min_ms` plus `election_max_ms` and
 //! one round of heartbeats.
 
 use std::{
@@ -20,17 +20,18 @@ use std::{
 
 use openraft::{
     ServerState,
-    error::RaftError,
     raft::{VoteRequest, VoteResponse},
+    rt::WatchReceiver as _,
 };
 use tokio::time::{Instant, sleep};
 
 use crate::{
     options::Options,
     planted::{self, Bug},
-    replica::{Replica, lead::promise},
+    raft_types::{RaftError, RaftTypes},
+    replica::Replica,
     sometimes,
-    types::{Incarnation, LogId, Membership, Vote},
+    types::{Incarnation, LogId, Membership, Vote, log_id},
     wire::{Request, Response},
 };
 
@@ -134,7 +135,7 @@ pub(crate) async fn stand_when_silent(replica: Weak<Replica>) {
         let Some(replica) = replica.upgrade() else {
             return;
         };
-        let metrics = replica.raft().metrics().borrow().clone();
+        let metrics = replica.raft().metrics().borrow_watched().clone();
         if metrics.state == ServerState::Leader {
             replica.silence().end();
             unanswered = match replica.view().quorum_age {
@@ -232,7 +233,22 @@ impl Replica {
         // Raft gives way only to a higher vote. This one names no member, and is lower than every vote of a later term.
         let higher = Vote::new(vote.leader_id.term, u64::MAX);
         // A store that has stopped does not lead either.
-        let _ = self.raft().append_entries(promise(higher)).await;
+        let _ = self.adopt(higher).await;
+    }
+
+    /// Takes on a vote although a leader is known, unless this node has a higher one. Returns the vote that it then has.
+    ///
+    /// This elects nobody: the candidate must still ask, and its log is compared then.
+    pub(super) async fn adopt(&self, vote: Vote) -> Result<Vote, RaftError> {
+        let mut asked = VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX, u64::MAX - 1)));
+        loop {
+            let held = self.raft().vote(asked.clone()).await?.vote;
+            if held >= vote {
+                return Ok(held);
+            }
+            // Raft leaves its leader only for a request that names it.
+            asked.leadership_transfer_from = Some(held);
+        }
     }
 
     /// Rejects a candidate whose data directory has been replaced. One with a longer log may know a newer membership than this node.
@@ -277,11 +293,11 @@ impl Replica {
     pub(crate) async fn vote(
         &self,
         from: u64,
-        asked: VoteRequest<u64>,
-    ) -> Result<VoteResponse<u64>, RaftError<u64>> {
+        asked: VoteRequest<RaftTypes>,
+    ) -> Result<VoteResponse<RaftTypes>, RaftError> {
         if self.would_elect(from, asked.last_log_id).await.is_ok() {
             // Else Raft keeps to a leader that has fallen silent for as long as it waits for votes.
-            self.raft().append_entries(promise(asked.vote)).await?;
+            self.adopt(asked.vote).await?;
         }
         let voted = self.raft().vote(asked).await?;
         if voted.vote_granted {

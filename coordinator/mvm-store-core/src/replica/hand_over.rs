@@ -14,9 +14,11 @@ use std::{cmp::Reverse, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::join_all;
+use openraft::{RaftMetrics, rt::WatchReceiver as _};
 use tokio::time::{Instant, timeout};
 
 use crate::{
+    raft_types::RaftTypes,
     replica::{Replica, lead::promise},
     room::SHORT_BYTES,
     sometimes,
@@ -108,7 +110,7 @@ impl Replica {
             return false;
         };
         let (term, leader) = (leading.vote.leader_id.term, self.node());
-        let promise = || promise(Vote::new(term + 1, next));
+        let vote = Vote::new(term + 1, next);
         let ask = |node: u64, request| {
             let incarnation = directory_in(&leading.members, node).unwrap_or_default();
             self.ask_member(node, incarnation, request, ANSWER_TIMEOUT)
@@ -116,10 +118,10 @@ impl Replica {
         // Voters refuse their vote while they hear a leader, unless they are released first.
         let others = leading.members.nodes().map(|(node, _)| *node);
         let others = others.filter(|node| *node != leader && *node != next);
-        let released = others.map(|node| ask(node, Request::Append(promise())));
+        let released = others.map(|node| ask(node, Request::Append(promise(vote))));
         drop(timeout(ANSWER_TIMEOUT, join_all(released)).await);
         // From here on this node no longer leads, whatever the outcome.
-        if self.raft().append_entries(promise()).await.is_err() {
+        if self.adopt(vote).await.is_err() {
             return false;
         }
         let asked = ask(next, Request::Lead).await;
@@ -132,14 +134,12 @@ impl Replica {
         // The metrics may not have the last entries yet.
         let last = self.log().lock().await.last();
         let mut metrics = self.raft().metrics();
-        let mut found = None;
-        let waited = metrics.wait_for(|metrics| {
+        let first = |metrics: &RaftMetrics<RaftTypes>| {
             let matching = |node: &u64| *metrics.replication.as_ref()?.get(node)?;
-            found = voters.iter().copied().find(|node| matching(node) >= last);
-            found.is_some()
-        });
-        drop(waited.await);
-        found
+            voters.iter().copied().find(|node| matching(node) >= last)
+        };
+        let found = metrics.wait_until(|metrics| first(metrics).is_some());
+        first(&found.await.ok()?)
     }
 }
 

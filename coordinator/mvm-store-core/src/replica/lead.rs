@@ -4,17 +4,14 @@ use async_recursion::async_recursion as boxed;
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use openraft::{
-    CommittedLeaderId, ServerState,
-    raft::{AppendEntriesRequest, AppendEntriesResponse},
-};
+use openraft::{ServerState, raft::AppendEntriesRequest};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
     raft_types::RaftTypes,
     replica::Replica,
-    types::{Incarnation, LogId, Membership, Vote},
-    wire::{Envelope, Request, Response, ask, heartbeat_request},
+    types::{Incarnation, LogId, Membership, Vote, log_id},
+    wire::{AppendEntriesResponse, Envelope, Request, Response, ask, heartbeat_request},
 };
 
 /// Why a read cannot be certain to see everything that was acknowledged.
@@ -34,10 +31,7 @@ pub(crate) fn promise(vote: Vote) -> AppendEntriesRequest<RaftTypes> {
     AppendEntriesRequest {
         vote,
         // Past every end, so that it changes no log.
-        prev_log_id: Some(LogId::new(
-            CommittedLeaderId::new(term, vote.leader_id.node_id),
-            u64::MAX - 1,
-        )),
+        prev_log_id: Some(log_id(term, vote.leader_id.node_id, u64::MAX - 1)),
         entries: Vec::new(),
         leader_commit: None,
     }
@@ -75,7 +69,8 @@ impl Replica {
             let look = self.raft().with_raft_state(|state| {
                 let members = state.membership_state.effective().membership().clone();
                 let leads = state.server_state == ServerState::Leader;
-                (leads, *state.vote_ref(), state.committed, members)
+                let committed = state.local_committed().copied();
+                (leads, *state.vote_ref(), committed, members)
             });
             // Raft itself may wait for the disk.
             let look = timeout_at(give_up_at, look).await;

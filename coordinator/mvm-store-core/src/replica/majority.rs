@@ -8,9 +8,10 @@
 
 use std::time::Duration;
 
-use openraft::ServerState;
+use openraft::{RaftMetrics, ServerState, rt::WatchReceiver as _};
 
 use crate::{
+    raft_types::RaftTypes,
     replica::{Replica, WriteError},
     types::{LogId, Membership, StoredMembership, record_of},
 };
@@ -36,7 +37,7 @@ impl Replica {
     ) -> Result<(), WriteError> {
         let mut metrics = self.raft().metrics();
         let is_unchanged = {
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             // Metrics that lack the entry may also lack a change before it.
             metrics.last_log_index >= Some(entry.index)
                 && metrics.membership_config.log_id() == proposed_in.log_id()
@@ -44,17 +45,15 @@ impl Replica {
         if is_unchanged && self.has_full_quorum(proposed_in.membership()) {
             return Ok(());
         }
-        let mut is_stored = false;
-        let decided = metrics.wait_for(|metrics| {
+        let is_stored = |metrics: &RaftMetrics<RaftTypes>| {
             let followers = metrics.replication.iter().flatten();
             let copies = followers
                 .filter(|(node, matching)| **node != self.node() && **matching >= Some(entry));
-            is_stored = 1 + copies.count() >= self.majority(metrics.membership_config.membership());
-            is_stored || metrics.state != ServerState::Leader
-        });
+            1 + copies.count() >= self.majority(metrics.membership_config.membership())
+        };
+        let decided = metrics.wait_until(|all| is_stored(all) || all.state != ServerState::Leader);
         // An error means that the store has stopped.
-        drop(decided.await);
-        if is_stored {
+        if decided.await.is_ok_and(|all| is_stored(&all)) {
             Ok(())
         } else {
             Err(WriteError::Unknown(

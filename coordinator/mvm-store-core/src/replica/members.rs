@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use openraft::{ChangeMembers, ServerState, error::RaftError};
+use openraft::{ChangeMembers, ServerState, errors::RaftError, rt::WatchReceiver as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
@@ -48,7 +48,7 @@ impl Replica {
     /// a vote.
     #[boxed]
     pub async fn initialize(&self, members: BTreeMap<u64, Incarnation>) -> Result<(), String> {
-        use openraft::error::InitializeError;
+        use openraft::errors::InitializeError;
         let founders = Membership::from(seats(members.clone(), &Arc::default()));
         self.meet(&founders).await;
         let record = timeout(2 * self.options().heartbeat, self.first_record(&founders)).await;
@@ -95,12 +95,16 @@ impl Replica {
     pub async fn campaign(&self) {
         self.silence().wait_for_candidate();
         // A store that has stopped stands for nothing.
-        let _ = self.raft().trigger().elect().await;
+        let _ = self.raft().trigger().elect(false).await;
     }
 
     /// The newest membership in this node's log, committed or not.
     pub(crate) fn members(&self) -> Arc<StoredMembership> {
-        self.raft().metrics().borrow().membership_config.clone()
+        self.raft()
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone()
     }
 
     /// The voters of that membership with their data directories: one set, or two while it is joint.
@@ -130,7 +134,7 @@ impl Replica {
     }
 
     pub(crate) fn leads(&self) -> bool {
-        self.raft().metrics().borrow().state == ServerState::Leader
+        self.raft().metrics().borrow_watched().state == ServerState::Leader
     }
 
     /// Whether this node, with the data directory that it has, is a voter of a membership that is committed and not joint.
@@ -150,7 +154,7 @@ impl Replica {
     }
 
     fn is_settled(&self, members: &StoredMembership) -> bool {
-        let applied = self.raft().metrics().borrow().last_applied;
+        let applied = self.raft().metrics().borrow_watched().last_applied;
         *members.log_id() <= applied && !is_joint(members.membership())
     }
 
@@ -233,6 +237,9 @@ impl Replica {
 
     /// Waits until the membership is applied, finishes it if it is joint, and returns it. This node must lead.
     pub(crate) async fn settle_members(&self) -> Result<Arc<StoredMembership>, String> {
+        // Raft refuses changes until this leader has committed an entry.
+        let leading = self.leading(Instant::now() + ADMIT_TIMEOUT).await;
+        leading.map_err(|error| error.to_string())?;
         loop {
             let members = self.members();
             // Applied, and so also on this node's own disk, which a commit alone does not say.

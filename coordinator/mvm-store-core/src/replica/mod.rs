@@ -15,6 +15,7 @@ mod loan;
 mod majority;
 mod members;
 mod open;
+mod propose;
 mod reconcile;
 mod serve;
 mod upgrade;
@@ -24,15 +25,14 @@ use std::{
     fmt,
     sync::{
         Arc, Weak,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use mvm_queue_core::sql::Statement;
 use openraft::{
-    Config, ServerState, SnapshotPolicy,
-    error::{ClientWriteError, RaftError},
+    Config, Instant as _, ServerState, SnapshotPolicy, errors::Fatal, rt::WatchReceiver as _,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -59,9 +59,9 @@ use crate::{
     disk::{Disk, Folder},
     log::{LOG_FOLDER, LogStore},
     options::Options,
-    raft_types::Raft,
-    state::{self, Machine, State},
-    types::{Answer, Incarnation, Reach, Seat},
+    raft_types::RaftTypes,
+    state::{self, Machine, Raft, State},
+    types::{Answer, Incarnation, Reach},
     wire::{Contacts, Fetching, Links, Wire},
     write::Work,
 };
@@ -123,6 +123,8 @@ pub struct Replica {
     differs: watch::Sender<Option<u64>>,
     /// Set once a comparison has found this database equal to the majority's.
     confirmed: watch::Sender<bool>,
+    /// Set by [`Self::close`].
+    is_closed: AtomicBool,
     /// Background tasks, which are aborted on drop.
     _tasks: Mutex<JoinSet<()>>,
 }
@@ -162,6 +164,7 @@ impl Replica {
             log,
             state,
             has_led,
+            leads_on,
         } = aside(opening).await?;
         let log = LogStore::new(options.node, log);
         let machine = Machine::new(Arc::clone(&state), log.clone());
@@ -206,8 +209,12 @@ impl Replica {
             suspect: watch::Sender::default(),
             differs: watch::Sender::default(),
             confirmed: watch::Sender::default(),
+            is_closed: AtomicBool::new(false),
             _tasks: Mutex::default(),
         });
+        if let Some(vote) = leads_on {
+            drop(replica.adopt(vote).await);
+        }
         let mut tasks = JoinSet::new();
         tasks.spawn(replica.log.clone().keep_synced());
         tasks.spawn(compact::keep_small(Arc::downgrade(&replica)));
@@ -281,7 +288,7 @@ impl Replica {
     /// Returns this replica's view of the cluster, without contacting other nodes.
     pub fn view(&self) -> View {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let runs = metrics.running_state.is_ok();
         // A candidate's vote names itself, and a leader that was removed does not lead.
         let leader = metrics.current_leader.filter(|_| runs);
@@ -289,14 +296,16 @@ impl Replica {
         let members = metrics.membership_config.membership();
         let configs = members.get_joint_config();
         let is_in_all = |node: &u64| configs.iter().all(|voters| voters.contains(node));
+        let is_alone = members.voter_ids().eq([self.node()]);
         View {
             leader,
             term: metrics.current_term,
             last_log_index: metrics.last_log_index.unwrap_or(0),
             applied_index: *self.state.applied().borrow(),
             voters: members.voter_ids().filter(is_in_all).collect(),
-            quorum_age: (runs && leads).then(|| match metrics.millis_since_quorum_ack {
-                Some(millis) => Duration::from_millis(millis),
+            quorum_age: (runs && leads).then(|| match metrics.last_quorum_acked {
+                _ if is_alone => Duration::ZERO,
+                Some(acked) => acked.elapsed(),
                 None => self.led_for(metrics.current_term),
             }),
         }
@@ -322,8 +331,8 @@ impl Replica {
 
     /// Publishes changes of leadership until Raft stops.
     async fn watch_leadership(replica: Weak<Self>) {
-        // The full metrics change with every entry, the server metrics only with members and
-        // leaders.
+        // The full metrics change with every entry, the server metrics of a leader only with its
+        // members.
         let both = replica
             .upgrade()
             .map(|replica| (replica.raft.server_metrics(), replica.raft.metrics()));
@@ -334,7 +343,7 @@ impl Replica {
         loop {
             let latest = server_metrics.borrow_and_update().clone();
             // The view reads the full metrics, which Raft updates just after the server metrics.
-            let followed = metrics.wait_for(|all| {
+            let followed = metrics.wait_until(|all| {
                 let is_same =
                     (all.vote, all.current_leader) == (latest.vote, latest.current_leader);
                 is_same || all.running_state.is_err()
@@ -406,7 +415,7 @@ impl Replica {
         });
         drop(self.write_gate.read().await);
         let members = self.members();
-        let written = self.raft.client_write(data).await.map_err(write_error)?;
+        let written = self.propose(data).await?;
         self.wait_for_majority(written.log_id, &members).await?;
         // A log that has been closed meanwhile reports no position.
         always!(
@@ -430,7 +439,7 @@ impl Replica {
         let made = self.state.hear_of_backup(question);
         let _asked = PendingQuestion(&self.state, question);
         let data = Work::BackUp { question, name }.encode();
-        self.raft.client_write(data).await.map_err(write_error)?;
+        self.propose(data).await?;
         made.await
             .map_err(|_| WriteError::Unknown("the store has stopped".into()))
     }
@@ -454,14 +463,7 @@ impl Replica {
     /// Waits until the replica has stopped, and returns the reason.
     #[boxed]
     pub async fn ended(&self) -> Ended {
-        let (mut server_metrics, mut differs) =
-            (self.raft.server_metrics(), self.differs.subscribe());
-        let mut stuck = self.state.stuck();
-        let stopped = async {
-            // The channel closes just after Raft has published its last metrics.
-            while server_metrics.changed().await.is_ok() {}
-            self.raft.metrics().borrow().running_state.clone().err()
-        };
+        let (mut stuck, mut differs) = (self.state.stuck(), self.differs.subscribe());
         tokio::select! {
             biased;
             Ok(stuck) = stuck.wait_for(Option::is_some) => match &*stuck {
@@ -471,16 +473,26 @@ impl Replica {
             },
             detail = self.log.failed() => Ended::Failed(format!("could not write the log to the disk: {detail}")),
             since = self.log.hang().begun() => Ended::Hangs(since),
-            error = stopped => match error {
-                Some(openraft::error::Fatal::Stopped) => Ended::Stopped,
-                Some(error) => Ended::Failed(error.to_string()),
-                // Any other cause would be in the last metrics.
-                None => Ended::Failed("Raft has panicked".into()),
+            fatal = self.stopped() => match fatal {
+                Fatal::Stopped if self.is_closed.load(Ordering::Relaxed) => Ended::Stopped,
+                // Raft also just stops when the task that applies entries is gone.
+                Fatal::Stopped | Fatal::Panicked => Ended::Failed("Raft has panicked".into()),
+                error => Ended::Failed(error.to_string()),
             },
             Ok(index) = differs.wait_for(Option::is_some) => {
                 Ended::Damaged(difference((*index).unwrap_or_default()))
             }
         }
+    }
+
+    /// Waits until Raft has stopped, and returns the cause.
+    async fn stopped(&self) -> Fatal<RaftTypes> {
+        let mut server_metrics = self.raft.server_metrics();
+        // The channel closes just after Raft has published its last metrics.
+        while server_metrics.changed().await.is_ok() {}
+        let state = self.raft.metrics().borrow_watched().running_state.clone();
+        // Any other cause would be in the last metrics.
+        state.err().unwrap_or(Fatal::Panicked)
     }
 
     pub(crate) fn renew(&self, index: u64) {
@@ -502,7 +514,8 @@ impl Replica {
     /// Stops the replica, after which its files may be opened again. Waits for a hanging disk.
     #[boxed]
     pub async fn close(&self) {
-        if let Err(error) = self.raft.shutdown().await {
+        self.is_closed.store(true, Ordering::Relaxed);
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::debug!(%error, "the store had ended");
         }
         self.log.close();
@@ -549,10 +562,6 @@ fn difference(index: u64) -> String {
     format!("after entry {index} it differs from the other nodes")
 }
 
-fn write_error(error: RaftError<u64, ClientWriteError<u64, Seat>>) -> WriteError {
-    WriteError::Unknown(error.to_string())
-}
-
 /// Question numbers are replicated to all nodes, so each node needs its own range.
 fn first_question(node: u64) -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -570,6 +579,12 @@ fn raft_config(options: &Options) -> Result<Config, String> {
         enable_elect: false,
         election_timeout_min: heartbeat + VOTE_TIMEOUT_MS,
         election_timeout_max: heartbeat + VOTE_TIMEOUT_MS + 1,
+        enable_pre_vote: Some(false),
+        enable_leader_restore: Some(false),
+        // A follower may have lost entries, as after the restore of a disk image. It gets them again.
+        allow_log_reversion: Some(true),
+        // A slow database must not hold up heartbeats and votes. `backpressure` limits its backlog.
+        enable_unbounded_state_machine_buffer: Some(true),
         max_payload_entries: ENTRIES_MAX,
         // `compact` truncates the log by its size on disk.
         snapshot_policy: SnapshotPolicy::Never,

@@ -20,6 +20,8 @@ pub(crate) struct Opened {
     pub(crate) state: Arc<State>,
     /// Whether this node was the leader when it stopped. It must be elected again.
     pub(crate) has_led: bool,
+    /// The vote with which a planted bug lets it lead without an election.
+    pub(crate) leads_on: Option<Vote>,
 }
 
 pub(crate) fn open_files(options: &Options, disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
@@ -29,6 +31,13 @@ pub(crate) fn open_files(options: &Options, disk: Arc<dyn Disk>) -> Result<Opene
     state.skip_backups(log.last().map_or(0, |last| last.index));
     let leads_on = leads_on && log.last() <= position.applied;
     let has_led = !leads_on && step_down(&mut log, options.node)?;
+    let leads_on = own_vote(&log, options.node);
+    // A fetched database replaces a log that ends in an older term. Raft would refuse one that is longer.
+    if let Some(applied) = position.applied
+        && position.applied > log.last()
+    {
+        log.purge(applied)?;
+    }
     sometimes!(has_led, "store: a leader restarts");
     sometimes!(
         position.applied < log.last(),
@@ -39,24 +48,30 @@ pub(crate) fn open_files(options: &Options, disk: Arc<dyn Disk>) -> Result<Opene
         log,
         state,
         has_led,
+        leads_on,
     })
 }
 
 /// Ends the leadership that the vote records, and returns whether there was one.
 ///
-/// Raft would continue in the same term. But a leader sends entries before its own disk has them, and a power loss or a failed sync
-/// may have taken those. Its next entries would get the same ids, and followers would acknowledge them without having them.
+/// A leader sends entries before its own disk has them, and a power loss or a failed sync may have taken those. In the same term
+/// its next entries would get the same ids, and followers would acknowledge them without having them. Raft ends the leadership
+/// too, but only in memory.
 fn step_down(log: &mut Log, node: u64) -> io::Result<bool> {
-    match log.vote() {
-        Some(vote) if vote.committed && vote.leader_id.node_id == node => {
-            log.save_vote(Vote {
-                committed: false,
-                ..vote
-            })?;
-            Ok(true)
-        }
-        Some(_) | None => Ok(false),
-    }
+    let Some(vote) = own_vote(log, node) else {
+        return Ok(false);
+    };
+    log.save_vote(Vote {
+        committed: false,
+        ..vote
+    })?;
+    Ok(true)
+}
+
+/// The vote, if it makes this node the leader.
+fn own_vote(log: &Log, node: u64) -> Option<Vote> {
+    log.vote()
+        .filter(|vote| vote.committed && vote.leader_id.node_id == node)
 }
 
 /// Opens the database, if it goes with the log, and says up to where it is.

@@ -4,13 +4,17 @@ use std::io;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::{AppendEntriesRequest, AppendError};
 
 use crate::{
     blocking::aside,
+    raft_types::{RaftError, RaftTypes},
     record::VERSION,
     replica::Replica,
-    wire::{Envelope, PIECE_BYTES, Progress, Request, Response, heartbeat_request},
+    wire::{
+        AppendEntriesResponse, Envelope, PIECE_BYTES, Progress, Request, Response,
+        heartbeat_request,
+    },
 };
 
 /// A message was rejected without being processed.
@@ -47,7 +51,7 @@ impl Replica {
                 if !request.entries.is_empty() {
                     self.wait_for_database().await;
                 }
-                let appended = raft.append_entries(request).await;
+                let appended = self.append(request).await;
                 let appended = appended.map_err(|error| stopped(&error))?;
                 if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
                     self.silence().end();
@@ -61,7 +65,7 @@ impl Replica {
                 Response::Vote(voted.map_err(|error| stopped(&error))?)
             }
             Request::Fetch { vote, copy } => {
-                let alive = raft.append_entries(heartbeat_request(vote)).await;
+                let alive = self.append(heartbeat_request(vote)).await;
                 match alive.map_err(|error| stopped(&error))? {
                     AppendEntriesResponse::HigherVote(vote) => {
                         Response::Fetch(Progress::Ended(vote))
@@ -87,7 +91,7 @@ impl Replica {
             Request::Lead if !self.has_vote() => Response::Done(Err("it is not a voter".into())),
             Request::Lead => Response::Done(
                 raft.trigger()
-                    .elect()
+                    .elect(false)
                     .await
                     .map_err(|error| stopped(&error)),
             ),
@@ -121,6 +125,24 @@ impl Replica {
                 })
             }
             Request::Compare => Response::Done(self.compare_soon(from)),
+        })
+    }
+
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<RaftTypes>,
+    ) -> Result<AppendEntriesResponse, RaftError> {
+        // Raft takes appends only from leaders. This one is a `lead::promise`.
+        if !request.vote.committed {
+            return Ok(match self.adopt(request.vote).await? {
+                held if held == request.vote => AppendEntriesResponse::Conflict,
+                held => AppendEntriesResponse::HigherVote(held),
+            });
+        }
+        Ok(match self.raft().append_entries(request).await? {
+            Ok(_last) => AppendEntriesResponse::Success,
+            Err(AppendError::Conflict { .. }) => AppendEntriesResponse::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
         })
     }
 

@@ -1,12 +1,17 @@
 //! The database as Raft uses it.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
+use futures_util::{Stream, TryStreamExt as _};
 use openraft::{
-    AnyError, OptionalSend, RaftSnapshotBuilder, StorageIOError, storage::RaftStateMachine,
+    OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
 };
 
 use super::{
@@ -18,8 +23,10 @@ use crate::{
     hang::DATABASE_PATIENCE,
     log::LogStore,
     raft_types::{Entry, RaftTypes, Snapshot},
-    types::{Answer, LogId, SnapshotMeta, StorageError, StoredMembership},
+    types::{LogId, SnapshotMeta, StoredMembership},
 };
+
+pub(crate) type Raft = openraft::Raft<RaftTypes, Machine>;
 
 /// The database of a Raft that runs.
 #[derive(Clone, Debug)]
@@ -60,86 +67,76 @@ fn one_transaction(entries: &mut impl Iterator<Item = Entry>) -> Vec<Entry> {
 }
 
 impl RaftSnapshotBuilder<RaftTypes> for Machine {
+    type SnapshotData = Copy;
+
     /// Sees that a power loss takes nothing back, so that the log may be shortened. Copies nothing.
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        let synced = self.state.sync().await;
-        let position = synced.map_err(|error| {
-            StorageError::from(StorageIOError::write_snapshot(None, AnyError::new(&error)))
-        })?;
-        let index = position.applied.map_or(0, |applied| applied.index);
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let position = self.state.sync().await?;
         Ok(Snapshot {
             meta: SnapshotMeta {
                 last_log_id: position.applied,
                 last_membership: position.membership,
-                snapshot_id: format!("until-{index}"),
             },
-            snapshot: Box::new(Copy(Source::Here)),
+            snapshot: Copy(Source::Here),
         })
     }
 }
 
 impl RaftStateMachine<RaftTypes> for Machine {
+    type SnapshotData = Copy;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let position = self.state.position().await;
         Ok((position.applied, position.membership))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Answer>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<RaftTypes>>> + Unpin + OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
+        let (entries, responders): (Vec<Entry>, Vec<_>) = entries.try_collect().await?;
         if let Some(last) = entries.last() {
             let synced = self.log.wait_synced(last.log_id).await;
-            synced.map_err(|detail| StorageIOError::write_logs(AnyError::error(detail)))?;
+            synced.map_err(io::Error::other)?;
         }
         // Answers and entries for other nodes go out first, so that those nodes work meanwhile.
         tokio::task::yield_now().await;
-        let mut answers = Vec::with_capacity(entries.len());
+        let mut responders = responders.into_iter();
         let mut entries = entries.into_iter().peekable();
         while entries.peek().is_some() {
             let applying = self.state.apply(one_transaction(&mut entries));
             let applied = self.log.hang().watch(DATABASE_PATIENCE, applying).await;
-            let failed = |stuck| StorageIOError::write_state_machine(AnyError::new(&stuck));
-            answers.extend(applied.map_err(failed)?);
+            let answers = applied.map_err(io::Error::other)?;
+            for (answer, responder) in answers.into_iter().zip(&mut responders) {
+                if let Some(responder) = responder {
+                    responder.send(answer);
+                }
+            }
         }
-        Ok(answers)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Copy>, StorageError> {
-        Ok(Box::new(Copy(Source::Here)))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Copy>,
-    ) -> Result<(), StorageError> {
-        let Copy(Source::Received(path)) = *snapshot else {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Copy) -> io::Result<()> {
+        let Copy(Source::Received(path)) = snapshot else {
             return Ok(());
         };
         let replaced = self.state.replace(path, meta).await;
-        replaced.map_err(|stuck| StorageIOError::write_state_machine(AnyError::new(&stuck)).into())
+        replaced.map_err(io::Error::other)
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         if !self.runs.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let copy = self.state.copy(None).await;
-        let copy = copy.map_err(|error| {
-            StorageError::from(StorageIOError::read_snapshot(None, AnyError::error(error)))
-        })?;
+        let copy = self.state.copy(None).await.map_err(io::Error::other)?;
         Ok(Some(Snapshot {
             meta: copy.meta(),
-            snapshot: Box::new(Copy(Source::Own(copy))),
+            snapshot: Copy(Source::Own(copy)),
         }))
     }
 }

@@ -36,7 +36,7 @@ use self::readers::Readers;
 pub(crate) use self::{
     digest::Digest,
     files::{exists, first_path, newest, note_damage, noted_damage, place, tidy},
-    machine::Machine,
+    machine::{Machine, Raft},
     writer::Writer,
 };
 use crate::{

@@ -4,12 +4,11 @@ use std::pin::pin;
 
 use futures_util::FutureExt as _;
 use mvm_queue_core::sql::Statement;
-use openraft::CommittedLeaderId;
 
 use super::State;
 use crate::{
     raft_types::{Entry, Payload},
-    types::{Answer, LogId},
+    types::{Answer, log_id},
     write::Work,
 };
 
@@ -26,7 +25,7 @@ fn entry(index: u64, sql: &'static str) -> Entry {
         statements: vec![statement(sql)],
     };
     Entry {
-        log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
+        log_id: log_id(1, 1, index),
         payload: Payload::Normal(work.encode()),
     }
 }

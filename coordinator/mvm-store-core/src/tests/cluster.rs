@@ -3,6 +3,7 @@
 use std::{any::Any, pin::pin, sync::Arc, time::Duration};
 
 use mvm_queue_core::sql::Value;
+use openraft::rt::WatchReceiver as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -208,7 +209,7 @@ async fn a_copy_goes_on_where_it_broke_off_also_from_another_leader() {
     // The leader keeps the node's entries for the first 10 s of its silence.
     sleep(Duration::from_secs(20)).await;
     for replica in cluster.network.replicas() {
-        assert!(replica.raft().metrics().borrow().purged.is_some());
+        assert!(replica.raft().metrics().borrow_watched().purged.is_some());
     }
     let leader = cluster.leader().await;
     let folder = cluster.folder.path().join(leader.node().to_string());
@@ -397,9 +398,9 @@ async fn a_node_whose_raft_panics_takes_part_again() {
     let cluster = Cluster::formed(3).await;
     let node = cluster.leader().await.node();
     let replica = cluster.network.replica(node).unwrap();
-    replica
-        .raft()
-        .external_request(|_state| panic!("as this test wants it"));
+    let raft = replica.raft();
+    let asked = raft.external_request(|_state| panic!("as this test wants it"));
+    asked.await.unwrap();
     let ended = replica.ended().await;
     assert_eq!(ended, Ended::Failed("Raft has panicked".into()));
     cluster.kill(node).await;

@@ -3,6 +3,7 @@
 use std::{fs, os::unix::fs::FileExt as _, path::Path, sync::Arc, time::Duration};
 
 use mvm_queue_core::sql::Statement;
+use openraft::rt::WatchReceiver as _;
 use rusqlite::Connection;
 use tokio::time::timeout;
 
@@ -126,11 +127,38 @@ async fn a_copy_that_is_still_lent_is_not_given_to_a_node_that_needs_a_newer_one
         .await
         .unwrap();
     wait_until("the log is shortened", || {
-        two.raft().metrics().borrow().purged.is_some()
+        two.raft().metrics().borrow_watched().purged.is_some()
     })
     .await;
     cluster.kill(2).await;
     cluster.rebuild(2).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetched_database_replaces_a_longer_log_of_an_older_term() {
+    let cluster = with_old_rows(3).await;
+    let leader = cluster.leader().await;
+    let node = leader.node();
+    for other in cluster.others(node) {
+        cluster.network.cut(node, other);
+        cluster.network.cut(other, node);
+    }
+    for _ in 0..10 {
+        let lost = leader.write(vec![statement("DELETE FROM t", vec![])], None);
+        timeout(Duration::from_millis(10), lost).await.unwrap_err();
+    }
+    cluster.kill(node).await;
+    cluster.insert(2).await;
+    for other in cluster.others(node) {
+        cluster.wait_count(other, 2).await;
+    }
+    assert!(cluster.leader().await.view().last_log_index < leader.view().last_log_index);
+    drop(leader);
+    cluster.network.heal();
+    cluster.rebuild(node).await.unwrap();
+    cluster.start(node).await.unwrap();
+    cluster.insert(3).await;
+    cluster.wait_count(node, 3).await;
 }
 
 /// A node of release a8cd51e sends such copies.

@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use openraft::{
-    CommittedLeaderId, RaftNetwork as _, RaftNetworkFactory as _,
+    RaftNetworkFactory as _, RaftNetworkV2 as _,
     network::RPCOption,
-    raft::{AppendEntriesRequest, AppendEntriesResponse},
+    raft::{AppendEntriesRequest, AppendError},
 };
 use tokio::time::sleep;
 
@@ -15,8 +15,8 @@ use crate::{
     Incarnation, Sending, Wire,
     log::{Log, LogStore},
     raft_types::{Entry, Payload},
-    types::{LogId, Vote},
-    wire::{Envelope, Links, Request, Response},
+    types::{Vote, log_id},
+    wire::{AppendEntriesResponse, Envelope, Links, Request, Response},
 };
 
 const BEAT: Duration = Duration::from_millis(100);
@@ -56,7 +56,7 @@ async fn a_sign_of_life_says_nothing_of_entries_that_it_did_not_name() {
         log: LogStore::new(1, Log::open(disk).unwrap()),
     };
     let mut link = links.new_client(2, &crate::types::Seat::default()).await;
-    let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
+    let id = |index| log_id(1, 1, index);
     let request = |before, entries| AppendEntriesRequest {
         vote: Vote::new_committed(1, 1),
         prev_log_id: before,
@@ -73,7 +73,7 @@ async fn a_sign_of_life_says_nothing_of_entries_that_it_did_not_name() {
         let request = request(Some(id(47)), vec![entry.clone()]);
         let told = link.append_entries(request, RPCOption::new(BEAT)).await;
         match told {
-            Ok(AppendEntriesResponse::Conflict) => return,
+            Ok(Err(AppendError::Conflict { .. })) => return,
             Ok(other) => panic!("{other:?}"),
             Err(_under_way) => {}
         }

@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::{BufMut as _, Bytes};
-use futures_util::FutureExt as _;
 use openraft::ChangeMembers;
 use tokio::time::{sleep, timeout};
 
@@ -73,6 +72,21 @@ async fn a_leader_that_reaches_one_follower_of_four_steps_down() {
     assert_eq!(leader.view().term, view.term);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_takes_a_write_before_any_follower_has_answered_it() {
+    let cluster = Cluster::formed(3).await;
+    let leader = cluster.leader().await;
+    let next = cluster.network.replica(1 + leader.node() % 3).unwrap();
+    let writing = async {
+        next.wait_for_leader(|leader, _| leader == Some(next.node()))
+            .await;
+        let insert = statement("INSERT INTO t VALUES (1)", vec![]);
+        next.write(vec![insert], None).await
+    };
+    let (_, written) = tokio::join!(leader.hand_over_to(next.node()), timeout(MINUTE, writing));
+    written.unwrap().unwrap();
+}
+
 /// A leader of release a8cd51e left this state when a request to join timed out between the two steps.
 #[tokio::test(start_paused = true)]
 async fn the_next_leader_finishes_a_joint_membership() {
@@ -83,8 +97,8 @@ async fn the_next_leader_finishes_a_joint_membership() {
     let demoted = raft.change_membership(ChangeMembers::RemoveVoters(node.clone()), true);
     demoted.await.unwrap();
     let as_that_release = leader.admitting.lock().await;
-    let promoting = raft.change_membership(ChangeMembers::AddVoterIds(node), true);
-    assert!(promoting.now_or_never().is_none());
+    let promoting = leader.enter_joint(ChangeMembers::AddVoterIds(node));
+    promoting.await.unwrap();
     sleep(Duration::from_secs(5)).await;
     for replica in cluster.network.replicas() {
         assert_eq!(replica.members().membership().get_joint_config().len(), 2);

@@ -24,8 +24,9 @@ use super::{Envelope, Progress, Request, Response, Wire, link::ask};
 use crate::{
     blocking::aside,
     database::{Copy, CopyInfo, Source, hashed, settle},
-    raft_types::{Raft, Snapshot},
+    raft_types::Snapshot,
     room,
+    state::Raft,
     types::{SnapshotMeta, Vote},
 };
 
@@ -106,7 +107,7 @@ impl Fetching {
             );
             let installed = async {
                 let path = download(&wire, node, leader, &copy, &folder, &count).await?;
-                install(&raft, vote, path, number).await
+                install(&raft, vote, path).await
             };
             let ended = match installed.await {
                 Ok(vote) => {
@@ -130,7 +131,7 @@ impl Fetching {
     }
 }
 
-async fn install(raft: &Raft, vote: Vote, path: PathBuf, number: u64) -> Result<Vote, String> {
+async fn install(raft: &Raft, vote: Vote, path: PathBuf) -> Result<Vote, String> {
     let settled = aside({
         let path = path.clone();
         move || settle(&path)
@@ -140,9 +141,8 @@ async fn install(raft: &Raft, vote: Vote, path: PathBuf, number: u64) -> Result<
         meta: SnapshotMeta {
             last_log_id: position.applied,
             last_membership: position.membership,
-            snapshot_id: number.to_string(),
         },
-        snapshot: Box::new(Copy(Source::Received(path))),
+        snapshot: Copy(Source::Received(path)),
     };
     let installed = raft.install_full_snapshot(vote, snapshot).await;
     let installed = installed.map_err(|error| error.to_string())?;

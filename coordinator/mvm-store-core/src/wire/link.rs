@@ -1,10 +1,9 @@
 //! How Raft on this node reaches one other.
 //!
-//! Raft gives a message one heartbeat's time, and then asks for it again. What takes longer goes on here, and the repeated
-//! request waits for the same answer. Meanwhile empty messages tell the other node that its leader lives, and this one that
-//! the way is open.
-
-#![expect(clippy::result_large_err, reason = "the errors are openraft's")]
+//! A call has one heartbeat's time, because Raft keeps the log for it. What takes longer goes on here, and the repeated
+//! request waits for the same answer. Meanwhile empty messages tell this node whether the way is open.
+//!
+//! Raft makes separate links to a node for entries, heartbeats and copies.
 
 use std::{
     future::Future,
@@ -15,22 +14,21 @@ use std::{
 };
 
 use openraft::{
-    RaftNetwork, RaftNetworkFactory,
-    error::{
-        Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
-    },
+    RaftNetworkFactory, RaftNetworkV2,
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest,
+        VoteResponse,
     },
 };
 use tokio::{
     task::JoinHandle,
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::{
-    Envelope, NoAnswer, Request, Response, Wire,
+    AppendEntriesResponse, Envelope, NoAnswer, Request, Response, Wire,
     offer::{CopyFailures, Offer},
 };
 use crate::{
@@ -60,6 +58,9 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(50);
 /// For so long after the other node has accepted entries, its answer stands for the answer to a sign of life.
 const JUST_HEARD: Duration = Duration::from_millis(10);
 
+/// Raft does not shorten the log ahead of a node until a call fails. So one fails this often while the node is behind.
+const INTERRUPT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// What goes at once follows from how long the last took, so that signs of life need not queue behind it for long.
 const BYTES_FIRST: usize = 256 * 1024;
 const BYTES_MIN: usize = 64 * 1024;
@@ -67,7 +68,7 @@ const BYTES_MAX: usize = 1024 * 1024;
 const SLOW: Duration = Duration::from_millis(400);
 const QUICK: Duration = Duration::from_millis(100);
 
-type CallError = RPCError<u64, Seat, RaftError<u64>>;
+type CallError = RPCError<RaftTypes>;
 type Called = Result<Response, NoAnswer>;
 
 /// Asks one node something.
@@ -109,6 +110,7 @@ impl RaftNetworkFactory<RaftTypes> for Links {
             matched: None,
             accepted: None,
             commit_told: Instant::now(),
+            interrupted: Instant::now(),
             lost: 0,
             bytes_next: BYTES_FIRST,
         }
@@ -129,12 +131,14 @@ pub(crate) struct Link {
     silent: Option<Instant>,
     /// That, and when the next one had an answer.
     reopened: Option<(Instant, Instant)>,
-    /// Up to where the other node has said that it has the log.
+    /// Up to where the other node has said that it has the log. Another link may know that it has lost some.
     matched: Option<LogId>,
     /// When it last accepted entries.
     accepted: Option<Instant>,
     /// When entries last carried the news of a commit.
     commit_told: Instant,
+    /// When a call last failed for [`INTERRUPT_INTERVAL`].
+    interrupted: Instant,
     /// How often in a row entries had no answer.
     lost: u32,
     bytes_next: usize,
@@ -176,10 +180,7 @@ impl Link {
         // Nobody applies what this node's own disk does not have.
         request.leader_commit = request.leader_commit.min(self.links.log.synced());
         let (vote, before) = (request.vote, request.prev_log_id);
-        let last = request
-            .entries
-            .last()
-            .map_or(before, |entry| Some(entry.log_id));
+        let last = request.last_log_id();
         let envelope = self.envelope(Request::Append(request));
         let (wire, target) = (Arc::clone(&self.links.wire), self.target);
         let sending = async move { ask(&wire, target, envelope, within).await };
@@ -217,7 +218,7 @@ impl Link {
         &mut self,
         request: AppendEntriesRequest<RaftTypes>,
         until: Instant,
-    ) -> Result<AppendEntriesResponse<u64>, CallError> {
+    ) -> Result<AppendEntriesResponse, CallError> {
         let before = request.prev_log_id;
         let vote = request.vote;
         if let Some(committed) = request.leader_commit {
@@ -256,7 +257,7 @@ impl Link {
     }
 
     /// Forgets what the other node had if it now lacks it: its disk has gone back to an earlier state. Raft then sends it again.
-    fn notice_loss(&mut self, sent: &Sending, response: &AppendEntriesResponse<u64>) {
+    fn notice_loss(&mut self, sent: &Sending, response: &AppendEntriesResponse) {
         if sent.was_matched
             && matches!(response, AppendEntriesResponse::Conflict)
             && !planted::has(Bug::IgnoresLostEntries)
@@ -306,14 +307,12 @@ impl Link {
             self.bytes_next = (self.bytes_next * 2).min(BYTES_MAX);
         }
     }
-}
 
-impl RaftNetwork<RaftTypes> for Link {
-    async fn append_entries(
+    async fn append(
         &mut self,
         request: AppendEntriesRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, CallError> {
+    ) -> Result<AppendEntriesResponse, CallError> {
         if self.links.log.hang().is_long() {
             // Raft does not stop before the disk lets it. The other node is to elect another leader meanwhile.
             return Err(failed(&hangs()));
@@ -324,10 +323,16 @@ impl RaftNetwork<RaftTypes> for Link {
             if self.entries_follow(request.prev_log_id).await {
                 return Ok(AppendEntriesResponse::Success);
             }
+            // Raft sends an empty message only after an entry that the node has acknowledged, maybe to another link.
+            self.matched = self.matched.max(request.prev_log_id);
             return self.live(request, until).await;
         }
         let (vote, before) = (request.vote, request.prev_log_id);
         let wanted = request.entries.last().map(|entry| entry.log_id);
+        if request.leader_commit > wanted && self.interrupted.elapsed() > INTERRUPT_INTERVAL {
+            self.interrupted = began;
+            return Err(under_way());
+        }
         let sign = AppendEntriesRequest {
             vote,
             prev_log_id: before,
@@ -352,14 +357,12 @@ impl RaftNetwork<RaftTypes> for Link {
                 }
             }
         };
-        let is_alive = match is_open {
-            Some(Ok(AppendEntriesResponse::Success)) => true,
-            Some(Ok(other)) => {
-                self.sending = None;
-                return Ok(other);
-            }
-            Some(Err(_)) | None => false,
-        };
+        if let Some(Ok(refusal)) = is_open
+            && refusal != AppendEntriesResponse::Success
+        {
+            self.sending = None;
+            return Ok(refusal);
+        }
         if let Some(mut sending) = self.sending.take() {
             match timeout_at(until, &mut sending.answer).await {
                 Ok(answer) => return self.sent(&sending, answer, wanted),
@@ -368,17 +371,39 @@ impl RaftNetwork<RaftTypes> for Link {
                 Err(_) => self.sending = Some(sending),
             }
         }
-        match is_alive && self.matched >= before {
-            true => Ok(AppendEntriesResponse::PartialSuccess(before)),
-            false => Err(under_way()),
+        Err(under_way())
+    }
+}
+
+impl RaftNetworkV2<RaftTypes> for Link {
+    type SnapshotData = Copy;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<RaftTypes>,
+        option: RPCOption,
+    ) -> Result<AppendResult<RaftTypes>, CallError> {
+        let (before, last) = (request.prev_log_id, request.last_log_id());
+        let response = self.append(request, option).await;
+        if let Err(RPCError::Unreachable(_)) = response {
+            sleep(self.links.heartbeat).await;
         }
+        Ok(match response? {
+            AppendEntriesResponse::Success => Ok(last),
+            AppendEntriesResponse::PartialSuccess(upto) => Ok(upto.min(last)),
+            AppendEntriesResponse::Conflict => Err(AppendError::Conflict {
+                log_id: before.ok_or_else(|| failed(&NoAnswer::Lost))?,
+                hint: None,
+            }),
+            AppendEntriesResponse::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<u64>,
+        request: VoteRequest<RaftTypes>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, CallError> {
+    ) -> Result<VoteResponse<RaftTypes>, CallError> {
         let envelope = self.envelope(Request::Vote(request, Some(self.links.incarnation)));
         match ask(&self.links.wire, self.target, envelope, option.hard_ttl()).await {
             Ok(Response::Vote(response)) => Ok(response),
@@ -393,8 +418,8 @@ impl RaftNetwork<RaftTypes> for Link {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<RaftTypes, Fatal<u64>>> {
-        let Copy(Source::Own(copy)) = *snapshot.snapshot else {
+    ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {
+        let Copy(Source::Own(copy)) = snapshot.snapshot else {
             let none = NoAnswer::NotSent("there is no copy to send".into());
             return Err(NetworkError::new(&none).into());
         };
@@ -412,8 +437,9 @@ impl RaftNetwork<RaftTypes> for Link {
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(self.links.heartbeat))
+    /// Raft would also pause while entries are under way, so the calls above make their own pauses.
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(Duration::ZERO)))
     }
 }
 
@@ -424,7 +450,7 @@ impl Link {
         sending: &Sending,
         answer: Called,
         wanted: Option<LogId>,
-    ) -> Result<AppendEntriesResponse<u64>, CallError> {
+    ) -> Result<AppendEntriesResponse, CallError> {
         self.lost = match &answer {
             Ok(_) | Err(NoAnswer::NotSent(_)) => 0,
             Err(NoAnswer::Lost) => self.lost + 1,
@@ -446,7 +472,7 @@ impl Link {
     }
 }
 
-fn appended(answer: Called) -> Result<AppendEntriesResponse<u64>, CallError> {
+fn appended(answer: Called) -> Result<AppendEntriesResponse, CallError> {
     match answer {
         Ok(Response::Append(response)) => Ok(response),
         Ok(_) => Err(failed(&NoAnswer::Lost)),

@@ -1,7 +1,7 @@
 //! The messages between replicas, and their encoding.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 
 use crate::{
     codec::{
@@ -31,7 +31,7 @@ pub(crate) enum Request {
     /// Append entries.
     Append(AppendEntriesRequest<RaftTypes>),
     /// Vote for the sender, which has this incarnation. Release a8cd51e omits it.
-    Vote(VoteRequest<u64>, Option<Incarnation>),
+    Vote(VoteRequest<RaftTypes>, Option<Incarnation>),
     /// Fetch a copy of the sender's database, and report the progress.
     Fetch { vote: Vote, copy: CopyInfo },
     /// Return a piece of the receiver's copy, or nothing if its hash equals `has`.
@@ -80,11 +80,22 @@ pub(crate) enum Progress {
     Failed(String),
 }
 
+/// The response to [`Request::Append`]. Unlike openraft's, it names no entries of the request.
+#[derive(Debug, PartialEq)]
+pub(crate) enum AppendEntriesResponse {
+    Success,
+    /// The receiver has the entries up to this one.
+    PartialSuccess(Option<LogId>),
+    /// The receiver lacks the entry before those of the request.
+    Conflict,
+    HigherVote(Vote),
+}
+
 /// The response to a [`Request`].
 #[derive(Debug, PartialEq)]
 pub(crate) enum Response {
-    Append(AppendEntriesResponse<u64>),
-    Vote(VoteResponse<u64>),
+    Append(AppendEntriesResponse),
+    Vote(VoteResponse<RaftTypes>),
     Fetch(Progress),
     Piece(Bytes),
     Copy(CopyInfo),

@@ -26,7 +26,7 @@ pub(crate) use self::{
     contacts::Contacts,
     fetch::{Fetching, PIECE_BYTES, download},
     link::{Links, ask},
-    message::{Envelope, Progress, Request, Response, heartbeat_request},
+    message::{AppendEntriesResponse, Envelope, Progress, Request, Response, heartbeat_request},
 };
 use crate::record::Addresses;
 

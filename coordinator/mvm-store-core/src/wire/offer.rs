@@ -4,12 +4,12 @@
 
 use std::{collections::HashMap, pin::pin, sync::Arc, time::Duration};
 
-use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::{
-    Envelope, Links, NoAnswer, Progress, Request, Response, ask, heartbeat_request,
+    AppendEntriesResponse, Envelope, Links, NoAnswer, Progress, Request, Response, ask,
+    heartbeat_request,
     link::{SILENCE, hangs},
 };
 use crate::{

@@ -8,14 +8,13 @@ use std::{
 };
 
 use mvm_queue_core::sql::{self, Statement};
-use openraft::CommittedLeaderId;
 use rusqlite::Connection;
 
 use crate::{
     Incarnation,
     database::Position,
     state,
-    types::{LogId, Membership, StoredMembership, seats},
+    types::{LogId, Membership, StoredMembership, log_id, seats},
 };
 
 /// Gives the statements that drop what never runs here: clients only submit and cancel, without concurrency keys. Each connection
@@ -47,7 +46,7 @@ pub(super) fn statement(sql: &'static str) -> Statement {
 
 /// The entry that stands for all that the first database has.
 pub(super) fn first_entry() -> LogId {
-    LogId::new(CommittedLeaderId::new(1, 1), 1)
+    log_id(1, 1, 1)
 }
 
 /// Makes the database with the queue's tables that a cluster of so many nodes begins with.
