@@ -289,7 +289,6 @@ impl Replica {
     }
 
     /// Gives another node this one's vote, or refuses it.
-    #[expect(clippy::result_large_err, reason = "the errors are openraft's")]
     pub(crate) async fn vote(
         &self,
         from: u64,

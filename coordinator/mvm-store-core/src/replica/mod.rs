@@ -107,6 +107,8 @@ pub struct Replica {
     /// The last term in which this node led, and since when.
     led: Mutex<(u64, Instant)>,
     questions: AtomicU64,
+    /// Keeps entries in order while they wait for Raft to take them.
+    proposing: AsyncMutex<()>,
     /// Serializes membership changes.
     pub(crate) admitting: AsyncMutex<()>,
     /// When each member last asked for a vote or about its membership.
@@ -175,6 +177,7 @@ impl Replica {
             answered: Arc::default(),
             wire: Arc::clone(&wire),
             heartbeat: options.heartbeat,
+            election_max: options.election_max,
             log: log.clone(),
         };
         let config = raft_config(&options).map_err(OpenError::Host)?;
@@ -201,6 +204,7 @@ impl Replica {
             silence: Silence::default(),
             leadership: watch::Sender::default(),
             led: Mutex::new((0, Instant::now())),
+            proposing: AsyncMutex::default(),
             admitting: AsyncMutex::default(),
             requests: Contacts::default(),
             loan: Loan::default(),

@@ -4,19 +4,19 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use openraft::{
-    RaftNetworkFactory as _, RaftNetworkV2 as _,
+    RaftNetworkFactory as _, RaftNetworkV2,
     network::RPCOption,
     raft::{AppendEntriesRequest, AppendError},
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::disk::SimulatedDisk;
 use crate::{
     Incarnation, Sending, Wire,
     log::{Log, LogStore},
-    raft_types::{Entry, Payload},
+    raft_types::{Entry, Payload, RaftTypes},
     types::{Vote, log_id},
-    wire::{AppendEntriesResponse, Envelope, Links, Request, Response},
+    wire::{AppendEntriesResponse, Envelope, Links, NoAnswer, Request, Response},
 };
 
 const BEAT: Duration = Duration::from_millis(100);
@@ -42,20 +42,25 @@ impl Wire for Late {
     }
 }
 
-/// Otherwise entries would count as kept by nodes that do not have them.
-#[tokio::test(start_paused = true)]
-async fn a_sign_of_life_says_nothing_of_entries_that_it_did_not_name() {
+async fn link(wire: Arc<dyn Wire>) -> impl RaftNetworkV2<RaftTypes> {
     let disk = Arc::new(SimulatedDisk::default());
     let mut links = Links {
         node: 1,
         incarnation: Incarnation(1),
         copy_failures: Arc::default(),
         answered: Arc::default(),
-        wire: Arc::new(Late),
+        wire,
         heartbeat: BEAT,
+        election_max: Duration::from_secs(5),
         log: LogStore::new(1, Log::open(disk).unwrap()),
     };
-    let mut link = links.new_client(2, &crate::types::Seat::default()).await;
+    links.new_client(2, &crate::types::Seat::default()).await
+}
+
+/// Otherwise entries would count as kept by nodes that do not have them.
+#[tokio::test(start_paused = true)]
+async fn a_sign_of_life_says_nothing_of_entries_that_it_did_not_name() {
+    let mut link = link(Arc::new(Late)).await;
     let id = |index| log_id(1, 1, index);
     let request = |before, entries| AppendEntriesRequest {
         vote: Vote::new_committed(1, 1),
@@ -79,4 +84,32 @@ async fn a_sign_of_life_says_nothing_of_entries_that_it_did_not_name() {
         }
     }
     panic!("it was never told that the node lacks what comes before");
+}
+
+/// Answers after three seconds, if the caller waits that long.
+#[derive(Debug)]
+struct Slow;
+
+impl Wire for Slow {
+    fn send(&self, _node: u64, _message: Bytes, within: Duration) -> Sending {
+        Box::pin(async move {
+            let answer = timeout(within, sleep(Duration::from_secs(3))).await;
+            answer.map_err(|_| NoAnswer::Lost)?;
+            Ok(Response::Append(AppendEntriesResponse::Success).encode())
+        })
+    }
+}
+
+/// Otherwise a leader would stay in office without a lease, and take no writes.
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_may_take_as_long_as_an_election() {
+    let mut link = link(Arc::new(Slow)).await;
+    let request = AppendEntriesRequest {
+        vote: Vote::new_committed(1, 1),
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit: None,
+    };
+    let option = RPCOption::new(Duration::from_secs(10));
+    link.append_entries(request, option).await.unwrap().unwrap();
 }

@@ -3,6 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::{BufMut as _, Bytes};
+use futures_util::{TryStreamExt as _, stream::FuturesOrdered};
+use mvm_queue_core::sql::Value;
 use openraft::ChangeMembers;
 use tokio::time::{sleep, timeout};
 
@@ -73,18 +75,31 @@ async fn a_leader_that_reaches_one_follower_of_four_steps_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_takes_a_write_before_any_follower_has_answered_it() {
+async fn a_new_leader_takes_writes_in_order_before_any_follower_has_answered_it() {
     let cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
     let next = cluster.network.replica(1 + leader.node() % 3).unwrap();
+    let create = statement("CREATE TABLE ordered (n TEXT)", vec![]);
+    leader.write(vec![create], None).await.unwrap();
+    let values = Vec::from_iter((10..30).map(|value| value.to_string()));
     let writing = async {
         next.wait_for_leader(|leader, _| leader == Some(next.node()))
             .await;
-        let insert = statement("INSERT INTO t VALUES (1)", vec![]);
-        next.write(vec![insert], None).await
+        let writes = values.iter().map(|value| {
+            let insert = statement(
+                "INSERT INTO ordered VALUES (?1)",
+                vec![Value::Text(value.clone())],
+            );
+            next.write(vec![insert], None)
+        });
+        FuturesOrdered::from_iter(writes)
+            .try_collect::<Vec<_>>()
+            .await
     };
     let (_, written) = tokio::join!(leader.hand_over_to(next.node()), timeout(MINUTE, writing));
     written.unwrap().unwrap();
+    let all = statement("SELECT n FROM ordered ORDER BY rowid", vec![]);
+    assert_eq!(next.read(&all).await.unwrap(), values);
 }
 
 /// A leader of release a8cd51e left this state when a request to join timed out between the two steps.

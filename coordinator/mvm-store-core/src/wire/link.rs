@@ -92,6 +92,7 @@ pub(crate) struct Links {
     pub(crate) answered: Arc<Contacts>,
     pub(crate) wire: Arc<dyn Wire>,
     pub(crate) heartbeat: Duration,
+    pub(crate) election_max: Duration,
     pub(crate) log: LogStore,
 }
 
@@ -225,10 +226,13 @@ impl Link {
             // Most often that has been there for long.
             drop(timeout_at(until, self.links.log.wait_synced(committed)).await);
         }
-        let same = |beat: &Sending| beat.vote == vote;
+        // A leader that stays in office on a slow network must keep its lease too.
+        let within = SILENCE.max(self.links.election_max);
+        // An answer that nobody has waited for may be long past.
+        let same = |beat: &Sending| beat.vote == vote && beat.began.elapsed() < 2 * within;
         let mut beat = match self.beat.take().filter(same) {
             Some(beat) => beat,
-            None => self.send(request, SILENCE),
+            None => self.send(request, within),
         };
         let Ok(answer) = timeout_at(until, &mut beat.answer).await else {
             self.beat = Some(beat);
