@@ -113,7 +113,7 @@ fn headers(given: &[(String, String)]) -> Result<HeaderMap, String> {
     for (name, value) in given {
         let parsed = HeaderName::from_bytes(name.as_bytes())
             .ok()
-            .zip(HeaderValue::from_str(value).ok());
+            .zip(HeaderValue::from_bytes(value.as_bytes()).ok());
         let (key, value) = parsed.ok_or_else(|| name.clone())?;
         headers.append(key, value);
     }
@@ -160,5 +160,17 @@ fn kind_of(error: &reqwest::Error) -> HttpErrorKind {
         HttpErrorKind::BadHeader
     } else {
         HttpErrorKind::Io
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::headers;
+
+    #[test]
+    fn a_header_may_have_any_text_of_one_line() {
+        let with = |value: &str| headers(&[("x-name".to_owned(), value.to_owned())]);
+        assert_eq!(with("Zoë").unwrap()["x-name"].as_bytes(), "Zoë".as_bytes());
+        assert_eq!(with("a\nb").unwrap_err(), "x-name");
     }
 }

@@ -208,7 +208,7 @@ fn runs() -> PathBuf {
     target.unwrap_or(Path::new("")).join(DEFAULT_RUNS_FOLDER)
 }
 
-/// Returns `target` for a test program such as `target/debug/build/PACKAGE/1f2e3d/out/cluster-1f2e3d`.
+/// Returns `target` for a test program in `target/debug/build/PACKAGE/HASH/out`.
 fn target_directory(program: &Path) -> Option<&Path> {
     let ancestor = |level: usize| program.ancestors().nth(level);
     let is_cargos = ancestor(1)?.ends_with("out") && ancestor(4)?.ends_with("build");

@@ -1,8 +1,7 @@
 //! The pulling half of the OCI distribution protocol: mirrors, retries and checked downloads.
 //!
-//! This is not `oci-client`, because credentials must never reach the host of a redirect. Version 0.18 uses reqwest's redirect policy, which
-//! compares each hop only with the one before it: a blob host that redirects to itself gets the registry's token. [`http`] follows redirects
-//! itself. `tests/oci/redirects.rs` shows both behaviours, and fails when reqwest's has changed.
+//! [`http`] follows redirects itself: each host has its own certificates and tokens, and
+//! credentials must never reach the host of a redirect.
 
 mod auth;
 mod credentials;

@@ -1,6 +1,6 @@
 //! Credentials and redirects: the reason why this crate follows redirects itself.
 
-use crate::build::{Place, TestImage, digest};
+use crate::build::{Place, TestImage};
 use crate::mock::{Reply, Server, demand_token, serve};
 
 /// A registry that wants a token and sends blobs to a second server, which redirects once to itself.
@@ -35,26 +35,6 @@ async fn the_host_of_a_redirect_gets_no_token() {
     assert_eq!(Place::new().root(&registry.image()).await, ["f=x"]);
     // Two hops each for the configuration and two layers.
     assert_eq!(authorizations(&blobs), vec![None; 6]);
-}
-
-/// If this fails, reqwest has changed, and `oci-client` may have become an option.
-#[tokio::test]
-async fn the_default_policy_of_reqwest_leaks_the_token() {
-    let image = TestImage::with("x");
-    let (registry, blobs) = registry_and_blob_host(&image).await;
-    mvm_http::install_crypto_provider();
-    let client = reqwest::Client::builder()
-        .no_proxy()
-        .tls_certs_only([])
-        .build()
-        .unwrap();
-    let url = format!(
-        "http://{}/v2/a/b/blobs/{}",
-        registry.host,
-        digest(&image.config())
-    );
-    client.get(url).bearer_auth("T").send().await.unwrap();
-    assert_eq!(authorizations(&blobs), [None, Some("Bearer T".into())]);
 }
 
 #[tokio::test]

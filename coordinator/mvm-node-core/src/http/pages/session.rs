@@ -113,7 +113,7 @@ mod tests {
     fn headers(pairs: &[(&str, &str)]) -> HeaderMap {
         pairs
             .iter()
-            .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
+            .map(|(name, value)| (name.parse().unwrap(), value.as_bytes().try_into().unwrap()))
             .collect()
     }
 
