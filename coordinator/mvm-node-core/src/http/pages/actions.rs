@@ -7,7 +7,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_queue_core::{Change, JobId, RawJob, RequestId};
 
 use super::{
@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// A push's job has no Retry, which would do the same as Run again.
-pub(super) fn buttons(job: &RawJob, is_of_push: bool) -> Markup {
+pub(super) fn buttons(job: &RawJob, is_of_push: bool) -> Html {
     let button = |action: &str, label: &str| {
         html! {
             form method="post" action={ (job_href(&job.id)) "/" (action) } {

@@ -6,7 +6,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Redirect, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_api_core::Artifact;
 use mvm_queue_core::{Attempt, JobId, RawJob};
 
@@ -70,7 +70,7 @@ pub(super) async fn list<S: Store>(
     job: &JobId,
     attempt: &Attempt,
     report: Option<&str>,
-) -> Result<Markup, Problem> {
+) -> Result<Html, Problem> {
     let files = artifacts::list(app, job, attempt).await?;
     let link = |file: &Artifact| {
         html! { a href=(artifacts::href(job, attempt.token, &file.path)) { (file.path) } }

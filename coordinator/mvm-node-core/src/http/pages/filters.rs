@@ -1,6 +1,6 @@
 //! The form above a list and the links below it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_queue_core::Cursor;
 
 use super::{state::Phase, text};
@@ -44,7 +44,7 @@ impl Filters {
     }
 
     /// The first filter is one of `choices`.
-    pub(super) fn form(&self, choices: &[(&str, Phase)]) -> Markup {
+    pub(super) fn form(&self, choices: &[(&str, Phase)]) -> Html {
         html! {
             form.filters action=(self.path) {
                 label {
@@ -70,7 +70,7 @@ impl Filters {
     }
 
     /// Shows a page of the list, if it has any `items`, and the links to other pages.
-    pub(super) fn page(&self, items: &str, list: Option<Markup>, next: Option<Cursor>) -> Markup {
+    pub(super) fn page(&self, items: &str, list: Option<Html>, next: Option<Cursor>) -> Html {
         let older = next.map(|Cursor(next)| {
             text::href(
                 self.path,

@@ -7,7 +7,7 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_queue_core::{Attempt, AttemptOutcome, FLOW_KIND, JobId, JobState, RawJob, WaitsFor};
 
 use super::{
@@ -96,7 +96,7 @@ async fn render<S: Store>(
     };
     let artifacts = match ended.filter(|_| summary.has_artifacts) {
         Some(attempt) => or_note(files::list(app, id, attempt, summary.report.as_deref()).await),
-        None => Markup::default(),
+        None => Html::default(),
     };
     let push = mvm_push::push_of(&app.jobs().local(), id)
         .await
@@ -180,7 +180,7 @@ async fn select<S: Store>(
     Ok((attempts, selected))
 }
 
-fn newer_run(id: &JobId, summary: &Summary, push: &PushJobs) -> Markup {
+fn newer_run(id: &JobId, summary: &Summary, push: &PushJobs) -> Html {
     let current = push
         .jobs
         .iter()
@@ -194,7 +194,7 @@ fn newer_run(id: &JobId, summary: &Summary, push: &PushJobs) -> Markup {
     }
 }
 
-fn failure(job: &RawJob, needs: &[RawJob], attempt: Option<&Attempt>, output: &Terminal) -> Markup {
+fn failure(job: &RawJob, needs: &[RawJob], attempt: Option<&Attempt>, output: &Terminal) -> Html {
     if let Some(need) = needs
         .iter()
         .find(|need| forge::failed_dependency(job) == Some(&need.id))
@@ -285,7 +285,7 @@ fn is_gate(job: &RawJob, need: &RawJob) -> bool {
 }
 
 /// The facts that take the place of a push.
-fn origin(job: &RawJob, summary: &Summary) -> Markup {
+fn origin(job: &RawJob, summary: &Summary) -> Html {
     html! {
         (fact("Repository", summary.repository_link()))
         (fact("Branch", summary.branch_link()))
@@ -296,7 +296,7 @@ fn origin(job: &RawJob, summary: &Summary) -> Markup {
     }
 }
 
-fn facts(job: &RawJob, summary: &Summary, needs: &[RawJob], attempt: Option<&Attempt>) -> Markup {
+fn facts(job: &RawJob, summary: &Summary, needs: &[RawJob], attempt: Option<&Attempt>) -> Html {
     let needs = html! {
         @for need in needs.iter().filter(|need| !is_gate(job, need)) {
             (state::chip(need, &Summary::of(need).name, false)) " "
@@ -317,7 +317,7 @@ fn facts(job: &RawJob, summary: &Summary, needs: &[RawJob], attempt: Option<&Att
     }
 }
 
-fn duration(attempt: &Attempt) -> Markup {
+fn duration(attempt: &Attempt) -> Html {
     let claimed = attempt.claimed_at_ms;
     html! {
         (text::run_time(attempt))
@@ -327,7 +327,7 @@ fn duration(attempt: &Attempt) -> Markup {
     }
 }
 
-fn attempt_table(attempts: &[Attempt], selected: Option<&Attempt>) -> Markup {
+fn attempt_table(attempts: &[Attempt], selected: Option<&Attempt>) -> Html {
     let rows = html! {
         @for attempt in attempts {
             tr.selected[selected.is_some_and(|selected| selected.token == attempt.token)] {
@@ -342,7 +342,7 @@ fn attempt_table(attempts: &[Attempt], selected: Option<&Attempt>) -> Markup {
     table(&["Attempt", "Result", "Worker", "Duration", "Reason"], rows)
 }
 
-fn definition(job: &RawJob) -> Markup {
+fn definition(job: &RawJob) -> Html {
     // A job that was refused or skipped, or waits for its start, has only a placeholder.
     let command = summary::command(job).filter(|_| !Phase::of(job).is_placeholder());
     html! {

@@ -8,9 +8,9 @@ use std::{
 use axum::{
     extract::FromRequestParts,
     http::{StatusCode, header, request::Parts},
-    response::{Html, IntoResponse, Response},
+    response::{self, IntoResponse, Response},
 };
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 use sha2::{Digest as _, Sha256};
 
 use super::{JOBS, LOGOUT, NODES, PUSHES, TARGETS};
@@ -59,7 +59,7 @@ impl Viewer {
             .is_none_or(|identity| identity.may(scope))
     }
 
-    pub(super) fn page(&self, title: &str, content: Markup) -> Response {
+    pub(super) fn page(&self, title: &str, content: Html) -> Response {
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -67,13 +67,13 @@ impl Viewer {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     title { (title) " · mvm-ci" }
-                    style { (PreEscaped(STYLE)) }
+                    style { (Html::from_already_escaped_const(STYLE)) }
                 }
                 body {
                     header { (self.navigation()) }
                     p #stale role="status" hidden { "This page could not be updated. Trying again…" }
                     main { (content) }
-                    script { (PreEscaped(SCRIPT)) }
+                    script { (Html::from_already_escaped_const(SCRIPT)) }
                 }
             }
         };
@@ -82,7 +82,7 @@ impl Viewer {
             (header::CACHE_CONTROL, "no-store"),
             (header::REFERRER_POLICY, "same-origin"),
         ];
-        (headers, Html(page.into_string())).into_response()
+        (headers, response::Html(page.into_string())).into_response()
     }
 
     /// Shows a problem as a page, with its status code.
@@ -101,7 +101,7 @@ impl Viewer {
             .into_response()
     }
 
-    fn navigation(&self) -> Markup {
+    fn navigation(&self) -> Html {
         html! {
             nav {
                 strong { "mvm-ci" }
@@ -117,23 +117,23 @@ impl Viewer {
 }
 
 /// Shows a part of a page, or the reason why it is missing.
-pub(super) fn or_note(part: Result<Markup, Problem>) -> Markup {
+pub(super) fn or_note(part: Result<Html, Problem>) -> Html {
     part.unwrap_or_else(
         |problem| html! { p.note { (mvm_api_core::Problem::from(problem).detail) } },
     )
 }
 
 /// An entry of a `dl.facts`, unless the value is empty.
-pub(super) fn fact(name: &str, value: impl maud::Render) -> Markup {
-    let value = value.render();
-    html! { @if !value.0.is_empty() { div { dt { (name) } dd { (value) } } } }
+pub(super) fn fact(name: &str, value: impl ToHtml) -> Html {
+    let value = value.to_html().into_string();
+    html! { @if !value.is_empty() { div { dt { (name) } dd { (Html::from_already_escaped(value)) } } } }
 }
 
 /// A table that scrolls sideways on a narrow screen.
-pub(super) fn table(columns: &[&str], rows: Markup) -> Markup {
+pub(super) fn table(columns: &[&str], rows: Html) -> Html {
     html! { div.card { table { thead { tr { @for column in columns { th { (column) } } } } tbody { (rows) } } } }
 }
 
-pub(super) fn badge(state: &str) -> Markup {
+pub(super) fn badge(state: &str) -> Html {
     html! { span class={ "state " (state) } { (state.replace('_', " ")) } }
 }

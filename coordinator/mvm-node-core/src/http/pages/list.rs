@@ -6,7 +6,7 @@ use axum::{
     extract::{RawQuery, State},
     response::Response,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_queue_core::{Cursor, JobState, RawJob};
 
 use super::{
@@ -90,7 +90,7 @@ async fn results<S: Store>(
     app: &App<S>,
     filters: &Filters,
     state: Option<JobState>,
-) -> Result<Markup, Problem> {
+) -> Result<Html, Problem> {
     let (rows, next) = search(app, filters, state).await?;
     let columns = ["State", "Job", "Branch", "Commit", "Duration", "Created"];
     let list = table(&columns, html! { @for row in &rows { (row) } });
@@ -102,7 +102,7 @@ async fn search<S: Store>(
     app: &App<S>,
     filters: &Filters,
     state: Option<JobState>,
-) -> Result<(Vec<Markup>, Option<Cursor>), Problem> {
+) -> Result<(Vec<Html>, Option<Cursor>), Problem> {
     let (mut rows, mut after) = (Vec::new(), filters.after);
     for _ in 0..READS_MAX {
         let (mut jobs, mut next) = replica::jobs(app, state, after).await?;
@@ -128,7 +128,7 @@ async fn search<S: Store>(
     Ok((rows, after))
 }
 
-async fn row<S: Store>(app: &App<S>, job: &RawJob, summary: &Summary) -> Result<Markup, Problem> {
+async fn row<S: Store>(app: &App<S>, job: &RawJob, summary: &Summary) -> Result<Html, Problem> {
     let attempt = replica::attempts(app, &job.id, job.token.0).await?.pop();
     Ok(html! {
         tr {

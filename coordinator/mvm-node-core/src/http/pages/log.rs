@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_queue_core::{Attempt, JobId};
 
 use super::{
@@ -29,7 +29,7 @@ pub(super) fn section(
     attempt: Option<&Attempt>,
     output: &Terminal,
     from: Option<usize>,
-) -> Markup {
+) -> Html {
     let Some(attempt) = attempt else {
         return html! { section #output data-live {} };
     };
@@ -80,7 +80,7 @@ fn window(total: usize, from: Option<usize>) -> Range<usize> {
     start..total.min(start + LINES_SHOWN)
 }
 
-fn pager(attempt: &Attempt, shown: &Range<usize>, total: usize) -> Markup {
+fn pager(attempt: &Attempt, shown: &Range<usize>, total: usize) -> Html {
     let last = format!("?attempt={}", attempt.token);
     let from = |index: usize| format!("{last}&from={}", index + 1);
     html! {
@@ -111,7 +111,7 @@ fn elapsed(start_ms: i64, received: Received) -> String {
 }
 
 /// A worker that shortens the log writes the path of the longer output into it.
-fn omissions(job: &JobId, attempt: &Attempt, output: &Terminal) -> Markup {
+fn omissions(job: &JobId, attempt: &Attempt, output: &Terminal) -> Html {
     html! {
         @for stream in ["stdout", "stderr"] {
             @let path = format!("/api/v1/jobs/{job}/attempts/{}/{stream}", attempt.token);

@@ -7,7 +7,7 @@ use std::{
 
 use axum::{extract::State, response::Response};
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_queue_core::JobState;
 use serde::de::IgnoredAny;
 
@@ -57,7 +57,7 @@ pub(super) async fn page<S: Store>(State(app): State<Arc<App<S>>>, viewer: Viewe
 }
 
 /// A warning if the node has no quorum.
-pub(super) fn outage(status: &Status) -> Markup {
+pub(super) fn outage(status: &Status) -> Html {
     html! { @if let Some(cause) = &status.unavailable { p.alert { "This page may be out of date: " (cause) } } }
 }
 
@@ -76,7 +76,7 @@ async fn is_silent<S>(app: &App<S>, node: u64) -> bool {
     !matches!(asking.await, Exchange::Answered(_))
 }
 
-fn members(status: &Status, silent: &[bool], scheme: &str) -> Markup {
+fn members(status: &Status, silent: &[bool], scheme: &str) -> Html {
     let rows = html! {
         @for (member, is_silent) in status.members.iter().zip(silent) {
             tr {
@@ -89,7 +89,7 @@ fn members(status: &Status, silent: &[bool], scheme: &str) -> Markup {
     table(&["Node", "Address", "Role"], rows)
 }
 
-fn workers<S>(app: &App<S>) -> Markup {
+fn workers<S>(app: &App<S>) -> Html {
     let control = &app.host.control;
     let offer = control.offer.get();
     let rows = html! {
@@ -116,7 +116,7 @@ fn workers<S>(app: &App<S>) -> Markup {
     )
 }
 
-async fn running<S: Store>(app: &App<S>) -> Result<Markup, Problem> {
+async fn running<S: Store>(app: &App<S>) -> Result<Html, Problem> {
     let (started, more_started) = replica::jobs(app, Some(JobState::InProgress), None).await?;
     let (claimed, more_claimed) = replica::jobs(app, Some(JobState::Claimed), None).await?;
     let rows = html! {
@@ -129,7 +129,7 @@ async fn running<S: Store>(app: &App<S>) -> Result<Markup, Problem> {
         }
     };
     Ok(html! {
-        @if rows.0.is_empty() { p.note { "No running jobs found." } } @else { (table(&["Worker", "Job", "State"], rows)) }
+        @if started.is_empty() && claimed.is_empty() { p.note { "No running jobs found." } } @else { (table(&["Worker", "Job", "State"], rows)) }
         @if more_started.or(more_claimed).is_some() { p.muted { "Older jobs are not shown." } }
     })
 }

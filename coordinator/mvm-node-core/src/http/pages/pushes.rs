@@ -6,7 +6,7 @@ use axum::{
     extract::{RawQuery, State},
     response::Response,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_queue_core::{Job, JobId};
 use mvm_text::quoted;
 
@@ -76,7 +76,7 @@ pub(super) async fn render<S: Store>(
     Ok(viewer.page("Pushes", content))
 }
 
-async fn results<S: Store>(app: &App<S>, filters: &Filters) -> Result<Markup, String> {
+async fn results<S: Store>(app: &App<S>, filters: &Filters) -> Result<Html, String> {
     let repositories = app.host.repositories.get();
     let (mut rows, mut next) = (Vec::new(), filters.after);
     for _ in 0..READS_MAX {
@@ -106,11 +106,7 @@ fn admits(filters: &Filters, found: &PushJobs) -> bool {
 }
 
 /// On the page of the job `current`, the row has no result, which could be taken for the job's.
-pub(super) fn row(
-    repositories: &[Repository],
-    found: &PushJobs,
-    current: Option<&JobId>,
-) -> Markup {
+pub(super) fn row(repositories: &[Repository], found: &PushJobs, current: Option<&JobId>) -> Html {
     let push = &found.push;
     let repository = Repository::find(repositories, &push.repository).ok();
     // A repository that is no longer configured has no links.
@@ -163,7 +159,7 @@ pub(super) fn row(
 }
 
 /// Links to jobs of other pushes.
-pub(super) fn chips(jobs: &[Job]) -> Markup {
+pub(super) fn chips(jobs: &[Job]) -> Html {
     html! {
         @for job in jobs {
             @let commit = job.spec.payload["revision"].as_str().unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The states of jobs, attempts and pushes, in a developer's words.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use mvm_queue_core::{Attempt, AttemptOutcome, FLOW_KIND, JobState, generic::Job};
 
 use super::{layout::badge, text};
@@ -109,23 +109,23 @@ impl From<JobState> for Phase {
     }
 }
 
-impl Render for Phase {
-    fn render(&self) -> Markup {
-        badge(self.as_str())
+impl ToHtml for Phase {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(badge(self.as_str()));
     }
 }
 
-pub(super) fn of_attempt(attempt: &Attempt) -> Markup {
+pub(super) fn of_attempt(attempt: &Attempt) -> Html {
     match attempt.outcome {
-        Some(AttemptOutcome::Succeeded) => Phase::Passed.render(),
+        Some(AttemptOutcome::Succeeded) => Phase::Passed.to_html(),
         Some(outcome) => badge(outcome.as_str()),
-        None if attempt.started_at_ms.is_none() => Phase::Preparing.render(),
-        None => Phase::Running.render(),
+        None if attempt.started_at_ms.is_none() => Phase::Preparing.to_html(),
+        None => Phase::Running.to_html(),
     }
 }
 
 /// A link to a job, with its state. A mark suffices for the two usual results.
-pub(super) fn chip<J>(job: &Job<J>, name: &str, is_current: bool) -> Markup {
+pub(super) fn chip<J>(job: &Job<J>, name: &str, is_current: bool) -> Html {
     let phase = Phase::of(job);
     let word = phase.as_str().replace('_', " ");
     html! {

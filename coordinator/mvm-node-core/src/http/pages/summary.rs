@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_job_core::script_command;
 use mvm_queue_core::{RawJob, RawJson};
 use serde::de::DeserializeOwned;
@@ -62,7 +62,7 @@ impl Summary {
         }
     }
 
-    pub(super) fn commit_link(&self) -> Markup {
+    pub(super) fn commit_link(&self) -> Html {
         filter_link(
             "commit",
             &self.commit,
@@ -70,7 +70,7 @@ impl Summary {
         )
     }
 
-    pub(super) fn branch_link(&self) -> Markup {
+    pub(super) fn branch_link(&self) -> Html {
         html! {
             (filter_link("branch", &self.branch, &self.branch))
             @if self.is_fork { " (fork)" }
@@ -78,7 +78,7 @@ impl Summary {
         }
     }
 
-    pub(super) fn repository_link(&self) -> Markup {
+    pub(super) fn repository_link(&self) -> Html {
         let short = self
             .repository
             .split_once("://")
@@ -105,7 +105,7 @@ pub(super) fn command(job: &RawJob) -> Option<String> {
     Some(Vec::from_iter(words.into_iter().map(quote)).join(" "))
 }
 
-fn filter_link(filter: &str, value: &str, label: &str) -> Markup {
+fn filter_link(filter: &str, value: &str, label: &str) -> Html {
     html! { @if !value.is_empty() { a class=(filter) href=(href(JOBS, [(filter, value)])) title=(value) { (label) } } }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_push::{Deployed, Deployment, World};
 use mvm_queue_core::{JobState, Lookup, is_deployment};
 
@@ -28,7 +28,7 @@ pub(super) async fn page<S: Store>(State(app): State<Arc<App<S>>>, viewer: Viewe
     viewer.page("Targets", content)
 }
 
-async fn targets(world: &dyn World, repositories: &[Repository]) -> Result<Markup, String> {
+async fn targets(world: &dyn World, repositories: &[Repository]) -> Result<Html, String> {
     let mut begun = world.find(Lookup::State(JobState::InProgress)).await?;
     begun.retain(|job| is_deployment(&job.spec));
     Ok(html! {
@@ -45,7 +45,7 @@ async fn targets(world: &dyn World, repositories: &[Repository]) -> Result<Marku
     })
 }
 
-fn row(target: &Deployed) -> Markup {
+fn row(target: &Deployed) -> Html {
     let phase = target.last.state.map_or(Phase::Unknown, Phase::from);
     html! {
         tr {
@@ -60,7 +60,7 @@ fn row(target: &Deployed) -> Markup {
     }
 }
 
-fn commit(deployment: &Deployment) -> Markup {
+fn commit(deployment: &Deployment) -> Html {
     let push = &deployment.push;
     html! {
         a.commit href=(text::job_href(&deployment.job)) { (format!("{:.10}", push.revision)) } " "

@@ -4,7 +4,7 @@
 use std::mem;
 
 use anstyle_parse::{Params, Parser, Perform};
-use maud::{Markup, Render, html};
+use maud::{Output, ToHtml, html};
 use mvm_queue_core::{Stream, UnixMillis};
 
 use crate::worker::FIRST_BYTES;
@@ -77,23 +77,22 @@ impl Line<'_> {
     }
 }
 
-impl Render for Line<'_> {
-    fn render(&self) -> Markup {
-        let (mut line, mut start) = (Markup::default(), self.start);
+impl ToHtml for Line<'_> {
+    fn append_html_to(&self, output: &mut Output) {
+        let mut start = self.start;
         while start < self.end {
             let (style, end) = self.screen.styles.at(start);
             let text = &self.screen.text[start..end.min(self.end)];
             match style.css() {
-                Some(css) => html! { span style=(css) { (text) } }.render_to(&mut line.0),
-                None => text.render_to(&mut line.0),
+                Some(css) => output.push(html! { span style=(css) { (text) } }),
+                None => output.push(text),
             }
             start = end;
         }
         // Browsers leave an element without text out of a copy.
-        if line.0.is_empty() {
-            line.0.push('\n');
+        if self.start >= self.end {
+            output.push('\n');
         }
-        line
     }
 }
 
@@ -294,7 +293,7 @@ mod tests {
     const AT: UnixMillis = UnixMillis(0);
 
     fn rendered(terminal: &Terminal) -> String {
-        Vec::from_iter(terminal.lines().map(|line| line.render().0)).join("|")
+        Vec::from_iter(terminal.lines().map(|line| line.to_html().into_string())).join("|")
     }
 
     #[test]

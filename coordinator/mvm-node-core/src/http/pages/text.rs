@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_queue_core::{Attempt, JobId, UnixMillis};
 use url::form_urlencoded;
 
@@ -30,7 +30,7 @@ pub(super) fn date(millis: i64) -> String {
     )
 }
 
-pub(super) fn ago(at: UnixMillis) -> Markup {
+pub(super) fn ago(at: UnixMillis) -> Html {
     html! { span title=(date(at.0)) { (age(id::now().0.saturating_sub(at.0))) } }
 }
 

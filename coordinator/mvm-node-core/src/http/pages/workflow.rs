@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use axum::{extract::State, response::Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use mvm_flow_core::record::{Reader, Record, What};
 use mvm_queue_core::{Answer, Execution, FLOW_KIND, FRAMES_BYTES_MAX, JobId, Query, RawJob};
 
@@ -78,7 +78,7 @@ async fn journal<S: Store>(app: &App<S>, job: &JobId) -> Result<Result<Rows, Str
     Ok(Ok(rows))
 }
 
-fn render(job: &RawJob, execution: Option<&Execution>, journal: &Result<Rows, String>) -> Markup {
+fn render(job: &RawJob, execution: Option<&Execution>, journal: &Result<Rows, String>) -> Html {
     html! {
         h1 { "Workflow " a href=(job_href(&job.id)) { (job.id) } }
         (facts(job, execution))
@@ -89,7 +89,7 @@ fn render(job: &RawJob, execution: Option<&Execution>, journal: &Result<Rows, St
     }
 }
 
-fn facts(job: &RawJob, execution: Option<&Execution>) -> Markup {
+fn facts(job: &RawJob, execution: Option<&Execution>) -> Html {
     let waits = job.waits_for.map_or(String::new(), |what| {
         let until = job
             .wakes_at_ms()
@@ -127,9 +127,10 @@ fn facts(job: &RawJob, execution: Option<&Execution>) -> Markup {
 /// The rows of the tables, for the latest records of a journal.
 #[derive(Default)]
 struct Rows {
-    timeline: VecDeque<Markup>,
+    timeline: VecDeque<Html>,
     records_skipped: usize,
-    log: VecDeque<Markup>,
+    /// Each row with its size in bytes.
+    log: VecDeque<(Html, usize)>,
     log_bytes: usize,
     lines_skipped: usize,
 }
@@ -144,17 +145,18 @@ impl Rows {
         let Some(row) = log_row(record) else {
             return;
         };
-        self.log_bytes += row.0.len();
-        self.log.push_back(row);
+        let bytes = row.clone().into_string().len();
+        self.log_bytes += bytes;
+        self.log.push_back((row, bytes));
         while self.log_bytes > LOG_BYTES_SHOWN
-            && let Some(oldest) = self.log.pop_front()
+            && let Some((_, bytes)) = self.log.pop_front()
         {
-            self.log_bytes -= oldest.0.len();
+            self.log_bytes -= bytes;
             self.lines_skipped += 1;
         }
     }
 
-    fn tables(&self) -> Markup {
+    fn tables(&self) -> Html {
         html! {
             h2 { "Journal" }
             @if self.records_skipped > 0 { p { (self.records_skipped) " earlier records are not shown" } }
@@ -162,15 +164,15 @@ impl Rows {
             @if !self.log.is_empty() {
                 h2 { "Log" }
                 @if self.lines_skipped > 0 { p { (self.lines_skipped) " earlier lines are not shown" } }
-                (table(&["Time", "Level", "Line"], html! { @for row in &self.log { (row) } }))
+                (table(&["Time", "Level", "Line"], html! { @for (row, _) in &self.log { (row) } }))
             }
         }
     }
 }
 
-fn timeline_row(record: &Record) -> Markup {
+fn timeline_row(record: &Record) -> Html {
     let (at, what, with) = match record {
-        Record::Began { .. } => return Markup::default(),
+        Record::Began { .. } => return Html::default(),
         Record::Taken { epoch, by, at } => {
             (at, format!("taken by {by}"), format!("owner {}", epoch.0))
         }
@@ -189,7 +191,7 @@ fn timeline_row(record: &Record) -> Markup {
     html! { tr { td { (time(at.0)) } td.wrap { (cut(&what, CHARS_SHOWN)) } td.wrap { code { (cut(&with, CHARS_SHOWN)) } } } }
 }
 
-fn log_row(record: &Record) -> Option<Markup> {
+fn log_row(record: &Record) -> Option<Html> {
     let Record::Answered {
         what: Some(What::Log { level, text }),
         at,
@@ -251,7 +253,7 @@ mod tests {
         };
         let mut rows = Rows::default();
         records.iter().for_each(|record| rows.push(record));
-        let html = render(&job, None, &Ok(rows)).0;
+        let html = render(&job, None, &Ok(rows)).into_string();
         for markup in ["<script>", "<b>", "<i>", "<u>", "<s>", "<img>"] {
             assert!(!html.contains(markup), "{markup} in {html}");
         }
