@@ -27,7 +27,7 @@ pub(crate) const ALLOC: &str = "wasabi::alloc";
 pub(crate) const MEMORY: &str = "memory";
 pub(crate) const SUBMIT: (&str, &str) = ("wasabi", "submit");
 
-/// What guests may use of WebAssembly: what rustc 1.100 makes use of, and nothing whose result could differ from run to run.
+/// The WebAssembly features that guests may use: those of rustc 1.100, which are all deterministic.
 pub(crate) const FEATURES: WasmFeatures = WasmFeatures::MUTABLE_GLOBAL
     .union(WasmFeatures::SATURATING_FLOAT_TO_INT)
     .union(WasmFeatures::SIGN_EXTENSION)

@@ -324,7 +324,7 @@ impl RaftLogStorage<RaftTypes> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().collect();
-        // Raft stops at once for an error that is returned, but goes on for a while if the callback gets it.
+        // Raft stops at once for a returned error, but only later for one given to the callback.
         self.append_now(entries).await?;
         callback.io_completed(Ok(()));
         Ok(())

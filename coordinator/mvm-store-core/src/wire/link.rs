@@ -1,6 +1,6 @@
 //! How Raft on this node reaches one other.
 //!
-//! A call has one heartbeat's time, because Raft keeps the log for it. What takes longer goes on here, and the repeated
+//! A call has one heartbeat's time, because Raft keeps the log for it. What takes longer continues here, and the repeated
 //! request waits for the same answer. Meanwhile empty messages tell this node whether the way is open.
 //!
 //! Raft makes separate links to a node for entries, heartbeats and copies.
