@@ -8,7 +8,8 @@ use openraft::{
     network::RPCOption,
     raft::{AppendEntriesRequest, AppendError},
 };
-use tokio::time::{sleep, timeout};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::disk::SimulatedDisk;
 use crate::{
@@ -86,30 +87,50 @@ async fn a_sign_of_life_says_nothing_of_entries_that_it_did_not_name() {
     panic!("it was never told that the node lacks what comes before");
 }
 
-/// Answers after three seconds, if the caller waits that long.
+/// Answers each message after the next of these seconds, if the caller waits that long.
 #[derive(Debug)]
-struct Slow;
+struct Delays(Mutex<std::vec::IntoIter<u64>>);
 
-impl Wire for Slow {
+impl Wire for Delays {
     fn send(&self, _node: u64, _message: Bytes, within: Duration) -> Sending {
+        let delay = Duration::from_secs(self.0.lock().next().unwrap());
         Box::pin(async move {
-            let answer = timeout(within, sleep(Duration::from_secs(3))).await;
+            let answer = timeout(within, sleep(delay)).await;
             answer.map_err(|_| NoAnswer::Lost)?;
             Ok(Response::Append(AppendEntriesResponse::Success).encode())
         })
     }
 }
 
+/// Sends a heartbeat for each delay. Returns whether it was answered, and after how many seconds.
+async fn heartbeats(delays: &[u64]) -> Vec<(bool, u64)> {
+    let wire = Delays(Mutex::new(Vec::from(delays).into_iter()));
+    let mut link = link(Arc::new(wire)).await;
+    let mut outcomes = Vec::new();
+    for _ in delays {
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let (began, option) = (Instant::now(), RPCOption::new(Duration::from_secs(10)));
+        let answer = link.append_entries(request, option).await;
+        outcomes.push((matches!(answer, Ok(Ok(_))), began.elapsed().as_secs()));
+    }
+    outcomes
+}
+
 /// Otherwise a leader would stay in office without a lease, and take no writes.
 #[tokio::test(start_paused = true)]
-async fn a_heartbeat_may_take_as_long_as_an_election() {
-    let mut link = link(Arc::new(Slow)).await;
-    let request = AppendEntriesRequest {
-        vote: Vote::new_committed(1, 1),
-        prev_log_id: None,
-        entries: Vec::new(),
-        leader_commit: None,
-    };
-    let option = RPCOption::new(Duration::from_secs(10));
-    link.append_entries(request, option).await.unwrap().unwrap();
+async fn heartbeats_on_a_slow_network_may_take_as_long_as_an_election() {
+    let outcomes = heartbeats(&[3, 3, 3]).await;
+    assert_eq!(outcomes[1..], [(true, 3), (true, 3)]);
+}
+
+/// Otherwise the followers would elect another leader before the next heartbeat.
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_on_a_dead_connection_is_given_up_before_an_election() {
+    let outcomes = heartbeats(&[0, 100, 0, 100]).await;
+    assert_eq!(outcomes, [(true, 0), (false, 2), (true, 0), (false, 2)]);
 }

@@ -106,6 +106,7 @@ impl RaftNetworkFactory<RaftTypes> for Links {
             incarnation: seat.incarnation,
             sending: None,
             beat: None,
+            is_slow: false,
             silent: None,
             reopened: None,
             matched: None,
@@ -128,6 +129,8 @@ pub(crate) struct Link {
     sending: Option<Sending>,
     /// A sign of life under way.
     beat: Option<Sending>,
+    /// Whether the last one had no answer within [`SILENCE`].
+    is_slow: bool,
     /// When the last one was found to have no answer, if none has had one since.
     silent: Option<Instant>,
     /// That, and when the next one had an answer.
@@ -226,8 +229,12 @@ impl Link {
             // Most often that has been there for long.
             drop(timeout_at(until, self.links.log.wait_synced(committed)).await);
         }
-        // A leader that stays in office on a slow network must keep its lease too.
-        let within = SILENCE.max(self.links.election_max);
+        // A leader that stays in office on a slow network must keep its lease too. But the first
+        // silence may be a dead connection, which must be replaced before the followers elect.
+        let within = match self.is_slow {
+            true => SILENCE.max(self.links.election_max),
+            false => SILENCE,
+        };
         // An answer that nobody has waited for may be long past.
         let same = |beat: &Sending| beat.vote == vote && beat.began.elapsed() < 2 * within;
         let mut beat = match self.beat.take().filter(same) {
@@ -239,6 +246,7 @@ impl Link {
             return Err(under_way());
         };
         let now = Instant::now();
+        self.is_slow = now - beat.began >= SILENCE;
         match (&answer, self.silent.take()) {
             (Ok(_), Some(silent)) => self.reopened = Some((silent, now)),
             (Ok(_), None) => {}
