@@ -102,7 +102,7 @@ impl Wire for Delays {
     }
 }
 
-/// Sends a heartbeat for each delay. Returns whether it was answered, and after how many seconds.
+/// Sends a heartbeat for each delay. Returns whether it succeeded, and after how many seconds.
 async fn heartbeats(delays: &[u64]) -> Vec<(bool, u64)> {
     let wire = Delays(Mutex::new(Vec::from(delays).into_iter()));
     let mut link = link(Arc::new(wire)).await;
