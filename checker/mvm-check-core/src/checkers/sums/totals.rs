@@ -43,8 +43,8 @@ pub(super) fn check<'a>(
     let mut by_completion: Vec<&Statement<'a>> = statements.iter().collect();
     by_completion.sort_unstable_by_key(|statement| statement.read.returned);
     let most = statements.iter().map(|one| one.balances.len()).max()?;
-    // By number of accounts, the first read that was not wrong.
-    let mut firsts: BTreeMap<usize, &Statement<'a>> = BTreeMap::new();
+    // By number of accounts, the reads that were not wrong.
+    let mut rights: BTreeMap<usize, Vec<&Statement<'a>>> = BTreeMap::new();
     // The completion of the first read that shows a total.
     let shown_at = |total: Amount| {
         let complete = statements
@@ -65,12 +65,12 @@ pub(super) fn check<'a>(
         let stated = given.filter(|_| is_complete);
         let contradiction = match stated {
             Some(total) => (total != statement.total).then_some((None, total)),
-            None => (firsts.range(count..))
-                .find(|(_, earlier)| contradicts(case, earlier, statement))
-                .map(|(_, earlier)| (Some(earlier.read), earlier.total)),
+            None => (rights.range(count..))
+                .find(|(_, earlier)| contradicts(case, earlier[0], statement))
+                .map(|(_, earlier)| (Some(witness(earlier, statement)), earlier[0].total)),
         };
         let Some((earlier, expected)) = contradiction else {
-            firsts.entry(count).or_insert(statement);
+            rights.entry(count).or_default().push(statement);
             continue;
         };
         let [expected, total] = [expected, statement.total].map(to_value);
@@ -78,7 +78,7 @@ pub(super) fn check<'a>(
         analysis.report(SumAnomaly::WrongTotal { expected, total }, case.key, shown);
         is_right = false;
     }
-    let total = given.unwrap_or(firsts.get(&most)?.total);
+    let total = given.unwrap_or(rights.get(&most)?[0].total);
     let opened = shown_at(total);
     let mut others = statements
         .iter()
@@ -97,6 +97,15 @@ pub(super) fn check<'a>(
     }
     statements.retain(|one| !one.balances.is_empty() && one.total == total);
     is_right.then_some(statements)
+}
+
+/// Returns the last of the `earlier` reads that precedes a wrong one, since the total changed after
+/// it. They are in the order of completion, and the first has the right total.
+fn witness<'a>(earlier: &[&Statement<'a>], wrong: &Statement<'a>) -> &'a Operation {
+    let before = earlier.partition_point(|one| one.read.returned < wrong.read.called);
+    let last = earlier[..before].last();
+    let last = last.filter(|one| one.total == earlier[0].total);
+    last.unwrap_or(&earlier[0]).read
 }
 
 /// Whether a read contradicts one that completed before it and has at least as many accounts.

@@ -10,6 +10,22 @@ fn check(settings: &Settings, lines: String, expected: Expect) {
 }
 
 #[test]
+fn a_wrong_total_is_shown_beside_the_last_right_one() {
+    check(
+        &Settings::new(DataModel::Bank),
+        read("{0 5 1 5}") + &read("{0 4 1 6}") + &read("{0 4 1 7}"),
+        expect![[r#"
+            invalid: 3 operations
+
+            wrong total:
+              process 0 read {"0":4,"1":6}       lines 3-4
+              process 0 then read {"0":4,"1":7}  lines 5-6
+            the balances add up to 10 in the first read and to 11 in the second, but transfers do not change the total
+        "#]],
+    );
+}
+
+#[test]
 fn banks() {
     let (bank, first) = (Settings::new(DataModel::Bank), || read("{0 5 1 5}"));
     check(
