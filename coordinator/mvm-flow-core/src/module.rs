@@ -101,6 +101,10 @@ pub fn describe(bytes: &[u8]) -> Result<Description, NotAModule> {
     if bytes.len() > MODULE_BYTES_MAX {
         return Err(NotAModule::TooLarge { found: bytes.len() });
     }
+    if !bytes.starts_with(b"\0asm") {
+        let why = "it lacks the header of a compiled .wasm file".to_owned();
+        return Err(NotAModule::NotWasm { why });
+    }
     let not_wasm = |error: wasmparser::BinaryReaderError| NotAModule::NotWasm {
         why: error.to_string(),
     };

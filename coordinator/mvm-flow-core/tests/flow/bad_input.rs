@@ -27,6 +27,7 @@ async fn what_cannot_be_deployed() {
     };
     check(vec![], "the file is empty").await;
     check(b"#!/bin/sh".to_vec(), "it is not a WebAssembly module").await;
+    check(b"(module)".to_vec(), "a compiled .wasm file").await;
     check(b"\0asm\x01\0\0\0".to_vec(), "it exports no module name").await;
     let mut cut = guest("compat");
     cut.truncate(cut.len() / 2);
