@@ -146,12 +146,13 @@ fn roles(outcome: &Outcome, findings: &[Finding]) -> Vec<(u64, Role)> {
 fn head(title: &str, outcome: &Outcome, lost: Option<u64>) -> String {
     let verdict = outcome.verdict;
     // The reason begins with the count, unless a script caught the violation.
-    let first_word = outcome.reason.split(' ').next().unwrap_or_default();
+    let reason = outcome.reason.trim_start_matches("at least ");
+    let first_word = reason.split(' ').next().unwrap_or_default();
     let lost =
         lost.filter(|count| first_word != grouped(*count) && first_word != count.to_string());
     let lost = lost.map(|count| {
         let writes = counted(count, "acknowledged write", "acknowledged writes");
-        format!("<p class=\"reason lost\">The final reads miss {writes}.</p>\n")
+        format!("<p class=\"reason lost\">The final reads miss at least {writes}.</p>\n")
     });
     let mut reasons = String::new();
     if outcome.conclusion.decisive().is_none() {

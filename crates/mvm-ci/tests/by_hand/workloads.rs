@@ -6,6 +6,7 @@ mod endurance;
 mod hints;
 mod incidents;
 mod models;
+mod mutexes;
 mod operations;
 mod pacing;
 mod properties;

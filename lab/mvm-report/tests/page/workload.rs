@@ -127,8 +127,10 @@ fn lost_writes_are_counted_once_in_the_head() {
     };
     assert_eq!(head(61, &verdict()), "61 acknowledged writes were lost\n");
     assert_eq!(head(0, &verdict()), "a stale read\n");
+    let bound = json!({"verdict": "failed", "message": "at least 4 were lost"});
+    assert_eq!(head(4, &bound), "at least 4 were lost\n");
     let caught = json!({"verdict": "passed", "validity": "invalid", "reason": "a stale read"});
-    let expected = "The final reads miss 1 acknowledged write.\na stale read\n";
+    let expected = "The final reads miss at least 1 acknowledged write.\na stale read\n";
     assert_eq!(head(1, &caught), expected);
 }
 

@@ -16,8 +16,11 @@ pub(super) fn lock() -> Model {
 }
 
 pub(super) fn mutex() -> Model {
-    // After an unknown outcome, it may be held forever.
-    model(DataModel::Mutex, 200, 1)
+    Model {
+        has_lasting_locks: true,
+        // After an unknown outcome, it may be held forever.
+        ..model(DataModel::Mutex, 200, 1)
+    }
 }
 
 fn model(kind: DataModel, calls_max: u32, unknown_max: u32) -> Model {

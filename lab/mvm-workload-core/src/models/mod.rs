@@ -88,6 +88,8 @@ pub(crate) struct Model {
     pub(crate) reads_change: bool,
     /// Whether its reads are only those operations that were never seen to change anything.
     pub(crate) infers_reads: bool,
+    /// Whether its locks must outlast faults.
+    pub(crate) has_lasting_locks: bool,
     /// The memory that it takes to check an operation, without its values.
     pub(crate) operation_bytes: usize,
     /// The file that draws a user's operations, and their checker.
@@ -212,6 +214,7 @@ impl Model {
             has_plain_reads: false,
             reads_change: false,
             infers_reads: false,
+            has_lasting_locks: false,
             operation_bytes: 1024,
             custom: None,
         }

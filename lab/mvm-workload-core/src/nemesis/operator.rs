@@ -208,6 +208,8 @@ impl<'a> Operator<'a> {
             &procedure.fault.machines,
         );
         if self.await_turn(&procedure).await {
+            let is_severe = kind.changes_members() || self.declared.is_outage(kind);
+            let _hold = self.traffic.hold_mutexes_if(is_severe);
             let band = RecordedOperation::begin(&run.recorder, kind.name(), names);
             if kind.changes_members() {
                 self.change_members(&procedure).await;

@@ -36,6 +36,7 @@ use crate::{
     },
     load::Load,
     pool::ScheduleProgress,
+    pool::holders::HoldGuard,
     record::Record,
     totals::FaultSpan,
 };
@@ -60,6 +61,7 @@ pub(super) struct ActiveFault {
     pub(super) traced: Option<Box<AimedTrace>>,
     /// Its place in the spans and in the record.
     pub(super) span: usize,
+    hold: Option<HoldGuard>,
 }
 
 /// Injects the faults of a run, and records them.
@@ -413,6 +415,8 @@ impl<'a> Nemesis<'a> {
             }
         };
         let from = self.history_time();
+        let is_severe = fault.action.layer() != FaultLayer::Degradation;
+        let hold = self.traffic.hold_mutexes_if(is_severe);
         let injection = self.machines.inject(&fault, self.traffic).await;
         self.confirm_hit(&mut fault, &mut traced, injection.as_ref().ok())
             .await;
@@ -429,7 +433,7 @@ impl<'a> Nemesis<'a> {
                 if !counts_later && self.count(&fault, &down) && fault.until_failover {
                     *deposed = Some(self.spans.len());
                 }
-                self.began(fault, ids, traced, from)?;
+                self.began(fault, ids, traced, hold, from)?;
                 branch::pass(&fault_point(self.record.faults.len())).await;
                 self.await_steps().await;
             }
@@ -517,6 +521,7 @@ impl<'a> Nemesis<'a> {
         fault: PlannedFault,
         ids: Vec<FaultId>,
         traced: Option<Box<AimedTrace>>,
+        hold: Option<HoldGuard>,
         from: u64,
     ) -> Outcome {
         // The writes that are in flight now are the likeliest to be lost.
@@ -537,6 +542,7 @@ impl<'a> Nemesis<'a> {
             procedure,
             traced,
             span,
+            hold,
         });
         self.publish_disturbed();
         self.save(self.run.folder.path())
@@ -631,7 +637,7 @@ async fn end(
     busy: &Watched<Vec<String>>,
     is_over: &Watched<bool>,
 ) -> Outcome {
-    let ActiveFault { fault, ids, .. } = active;
+    let (fault, ids, _hold) = (active.fault, active.ids, active.hold);
     if let Action::ThreadPause { .. } = fault.action {
         machines.end_thread_pauses(&fault, traffic).await;
     }

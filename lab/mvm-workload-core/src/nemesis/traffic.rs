@@ -11,7 +11,7 @@ use crate::{
     coverage::Coverage,
     faults::PlannedFault,
     load::Load,
-    pool::{ClientPool, PoolState},
+    pool::{ClientPool, PoolState, holders::HoldGuard},
 };
 
 #[derive(Clone, Copy)]
@@ -177,6 +177,12 @@ impl<'a> Traffic<'a> {
         if let Traffic::Clients(pool) = self {
             pool.set_load(load);
         }
+    }
+
+    /// See [`PoolState::hold_mutexes`].
+    pub(super) fn hold_mutexes_if(self, is_needed: bool) -> Option<HoldGuard> {
+        let pool = self.clients().filter(|_| is_needed)?;
+        Some(pool.state().hold_mutexes())
     }
 
     /// See [`ClientPool::seal`].

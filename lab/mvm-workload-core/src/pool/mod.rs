@@ -6,6 +6,7 @@ mod ambiguity;
 mod attempts;
 mod backlog;
 mod backoff;
+pub(crate) mod holders;
 mod launcher;
 mod meter;
 mod observer;
@@ -305,7 +306,7 @@ impl<'s> ClientPool<'s> {
     /// Has clients write to other keys from now on, so that reads can show what a fault did to
     /// these.
     pub(crate) fn seal(&self) {
-        self.state().generator.seal();
+        self.state().seal();
     }
 
     /// Runs the final reads, preferably by clients that have succeeded since `healed`. Gives up,

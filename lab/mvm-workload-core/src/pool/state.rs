@@ -23,6 +23,7 @@ use super::{
     ambiguity::{self, Ambiguities},
     attempts::Attempts,
     backlog::Backlog,
+    holders::{HoldGuard, Holders},
     launcher::{ClientFailure, is_unsupported},
     meter::Meter,
     pacer::Pacer,
@@ -166,6 +167,7 @@ pub(crate) struct PoolState {
     /// When the checker first saw an anomaly, on the run's clock.
     pub(crate) violation_at_ms: Option<u64>,
     pub(crate) backlog: Backlog,
+    pub(crate) holders: Holders,
     /// Whether reads may be stale, so that the final ones are repeated at each member.
     pub(crate) reads_each_member: bool,
     /// Whether the last final reads lacked writes, and differed between members or from the round
@@ -259,6 +261,7 @@ impl PoolState {
             died: None,
             violation_at_ms: None,
             backlog: Backlog::default(),
+            holders: Holders::new(spec.faults.recovery),
             reads_each_member,
             may_converge: false,
             is_catching_up: false,
@@ -319,6 +322,22 @@ impl PoolState {
         }
     }
 
+    /// Keeps the next operations from hiding what a fault has done.
+    pub(super) fn seal(&mut self) {
+        self.generator.seal();
+        self.hold_mutexes();
+    }
+
+    /// Has the holders of mutexes wait with their releases, at least while the guard lives.
+    pub(crate) fn hold_mutexes(&mut self) -> HoldGuard {
+        if self.generator.model.has_lasting_locks {
+            self.holders.begin(&mut self.generator, self.slots.len());
+            // Those that wait no longer ask for their turn.
+            self.turns = Turns::default();
+        }
+        self.holders.guard()
+    }
+
     fn has_turn(&mut self, client: usize) -> bool {
         if self.load() == Load::Idle {
             return self.turns.take(client, Instant::now());
@@ -333,10 +352,17 @@ impl PoolState {
     }
 
     fn next_work(&mut self, client: usize) -> Option<Invocation> {
-        if self.slots[client].is_idle || self.slots[client].is_suspended || !self.has_turn(client) {
+        let slot = &self.slots[client];
+        let waits = self.holders.waits(client, Instant::now());
+        if waits || slot.is_idle || slot.is_suspended || !self.has_turn(client) {
             return None;
         }
         let slot = &self.slots[client];
+        if slot.supports(Function::Acquire)
+            && let Some(acquire) = self.holders.draw(&mut self.generator, client)
+        {
+            return Some(acquire);
+        }
         // The mix may leave out the only change that this client supports.
         self.generator.is_mixed = self.is_mixed && slot.unsupported.is_empty();
         let can_probe = |read: &mut Invocation| self.is_mixed && slot.supports(read.verb());
@@ -469,6 +495,8 @@ impl PoolState {
         } else if slot.was_rejected && (kind == Kind::Fail || self.disturbed.is_empty()) {
             slot.rejected_since.get_or_insert_with(Instant::now);
         }
+        let served = answer.is_served().then_some(*began).or(slot.served);
+        self.holders.observe(invocation, answer, served);
         let ends_session = slot.is_in_session && !answer.is_served();
         slot.is_in_session = answer.is_served();
         if kind == Kind::Info || ends_session && self.checker.has_sessions() {

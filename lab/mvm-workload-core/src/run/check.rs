@@ -113,7 +113,8 @@ async fn examine(
     if let Some(broken) = &state.broken {
         checked = HistoryVerdict::unknown(broken.message.clone()).into();
     } else if checked.verdict.validity == Validity::Invalid {
-        evidence.push(violation(&mut checked, state.violation_at_ms));
+        let contents = spec.model.contents;
+        evidence.push(violation(&mut checked, contents, state.violation_at_ms));
     } else if is_complete {
         evidence.extend(gaps.evidence());
         // The run has ended early, so advice to run for longer would mislead.
@@ -159,16 +160,20 @@ async fn check_history(pool: &ClientPool<'_>, ending: Ending) -> CheckResult {
 }
 
 /// Returns the evidence of an invalid history, whose verdict gets the number of lost writes.
-fn violation(checked: &mut CheckResult, at_ms: Option<u64>) -> Evidence {
+fn violation(checked: &mut CheckResult, contents: Contents, at_ms: Option<u64>) -> Evidence {
     let (verdict, mut code) = (&mut checked.verdict, Code::Anomaly);
     let mut details = record::excerpt(&verdict.explanation, &checked.findings, LINES_SHOWN);
     details.retain(|line| *line != verdict.reason);
     if checked.lost > 0 {
-        let writes = counted(
+        let mut writes = counted(
             checked.lost,
             "acknowledged write was",
             "acknowledged writes were",
         );
+        // A sum does not show which writes it lacks.
+        if matches!(contents, Contents::Balances | Contents::Sum) {
+            writes.insert_str(0, "at least ");
+        }
         verdict.reason = format!("{writes} lost; {}", verdict.reason);
         verdict.explanation.insert(0, format!("{writes} lost"));
         code = Code::LostData;
@@ -207,6 +212,7 @@ fn shortcomings(
     if !matches!(spec.request.source, Source::Hunt(_)) {
         evidence.extend(state.coverage.operation_gaps(&state.errors));
     }
+    evidence.extend(state.holders.gap());
     if checked.durability.is_blind {
         let why = "so many transfers had unknown outcomes that they could hide the loss of others";
         evidence.push(Evidence::new(Code::PartialCoverage, why).about("transfer"));
@@ -218,4 +224,23 @@ fn shortcomings(
     }
     evidence.extend_from_slice(&checked.remarks);
     evidence
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_writes_that_a_sum_lacks_are_a_lower_bound() {
+        for (contents, expected) in [
+            (Contents::Balances, "at least 4 acknowledged"),
+            (Contents::Sum, "at least 4 acknowledged"),
+            (Contents::Elements, "4 acknowledged"),
+        ] {
+            let mut checked = CheckResult::from(HistoryVerdict::unknown(String::new()));
+            checked.lost = 4;
+            let message = violation(&mut checked, contents, None).message;
+            assert!(message.starts_with(expected), "{message}");
+        }
+    }
 }

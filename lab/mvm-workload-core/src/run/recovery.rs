@@ -147,6 +147,9 @@ impl<'a> Recovery<'a> {
         }
         self.healed = self.run.observer().mark_load();
         self.supervisor.begin_recovery();
+        if let Some(pool) = self.traffic.clients() {
+            pool.state().holders.recover_within(self.allowed);
+        }
         Ok(())
     }
 

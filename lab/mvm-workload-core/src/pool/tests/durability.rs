@@ -76,7 +76,7 @@ fn drive(
     let began = Instant::now();
     for step in 0..3000 {
         match step {
-            100 | 200 => state.generator.seal(),
+            100 | 200 => state.seal(),
             300 => state.begin_final_reads(began),
             _ => {}
         }
@@ -143,6 +143,74 @@ fn a_store_that_forgets_at_each_restart_fails_in_every_kind_and_level() {
             }
         }
     }
+}
+
+/// Runs a mutex server with a restart, before which a client holds a mutex. All operations during
+/// it are unknown, and they continue after the fault has ended. `held` responds for a held mutex.
+fn restart_mutexes(seed: u64, forgets: bool, held: fn() -> Answer) -> PoolState {
+    let mut state = members(DataModel::Mutex, "linearizable", seed);
+    let (mut holders, mut restart, mut guard) = (BTreeMap::new(), None, None);
+    for step in 0..300 {
+        if restart.is_none() && step >= 50 && !state.generator.held.is_empty() {
+            restart = Some(step);
+            guard = Some(state.hold_mutexes());
+            holders.retain(|_, _| !forgets);
+        }
+        guard.take_if(|_| restart == Some(step - 10));
+        let client = step as usize % 3;
+        let Some(open) = state.invoke(client) else {
+            continue;
+        };
+        let key = open.invocation.key.clone().unwrap().to_string();
+        let answer = if restart > Some(step - 30) {
+            Answer::info("the connection was reset")
+        } else if open.invocation.name == "release" {
+            holders.remove(&key);
+            Answer::ok(Json::Null)
+        } else if holders.insert(key, ()).is_some() {
+            held()
+        } else {
+            Answer::ok(Json::Null)
+        };
+        state.complete(client, &open, &answer);
+    }
+    state
+}
+
+#[test]
+fn a_forgotten_mutex_shows_although_operations_during_the_restart_are_unknown() {
+    let styles: [fn() -> Answer; 3] = [
+        Answer::no,
+        || Answer::fail("it is held"),
+        || Answer::info("timed out"),
+    ];
+    for (seed, held) in (0..30).zip(styles.into_iter().cycle()) {
+        for (forgets, expected) in [(false, Validity::Valid), (true, Validity::Invalid)] {
+            let mut state = restart_mutexes(seed, forgets, held);
+            let verdict = state.checker.final_snapshot().verdict(TIMEOUT);
+            assert_eq!(verdict.validity, expected, "{seed}");
+            assert_eq!(state.holders.gap(), None, "{seed}");
+            assert!(
+                (0..3).all(|client| state.invoke(client).is_some()),
+                "{seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_holder_that_nobody_checks_gives_up_in_time_for_the_recovery() {
+    let mut state = members(DataModel::Mutex, "linearizable", 1);
+    let open = state.invoke(0).unwrap();
+    state.complete(0, &open, &Answer::ok(Json::Null));
+    let (_guard, now) = (state.hold_mutexes(), Instant::now());
+    let at = |seconds| now + Duration::from_secs(seconds);
+    let holders = &mut state.holders;
+    assert!(holders.waits(0, at(0)) && holders.waits(0, at(200)));
+    holders.recover_within(Duration::from_secs(100));
+    assert!(holders.waits(0, at(200)) && holders.waits(0, at(249)));
+    assert!(!holders.waits(0, at(250)));
+    assert_eq!(state.holders.gap().unwrap().code, Code::PartialCoverage);
 }
 
 #[test]
