@@ -90,9 +90,10 @@ impl Holders {
     }
 
     pub(crate) fn gap(&self) -> Option<Evidence> {
-        let why = "no mutex was held across a fault and then tried by another client";
+        let why = "no mutex was held across a fault and then tried by another client; \
+                   run for longer, with at least two clients";
         (self.has_seen_fault && !self.has_checked)
-            .then(|| Evidence::new(Code::PartialCoverage, why).about("acquire"))
+            .then(|| Evidence::new(Code::NothingTested, why).about("acquire"))
     }
 }
 

@@ -210,7 +210,7 @@ fn a_holder_that_nobody_checks_gives_up_in_time_for_the_recovery() {
     holders.recover_within(Duration::from_secs(100));
     assert!(holders.waits(0, at(200)) && holders.waits(0, at(249)));
     assert!(!holders.waits(0, at(250)));
-    assert_eq!(state.holders.gap().unwrap().code, Code::PartialCoverage);
+    assert_eq!(state.holders.gap().unwrap().code, Code::NothingTested);
 }
 
 #[test]
