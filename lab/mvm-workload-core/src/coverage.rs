@@ -2,6 +2,7 @@
 //! the kinds that never happened.
 
 mod losses;
+mod mutexes;
 mod points;
 mod shared_data;
 mod system;
@@ -17,10 +18,11 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::points::PointTable;
 use self::{
     losses::LossCoverage,
+    mutexes::MutexCoverage,
     shared_data::{StorageHit, tests_storage},
     system::{SystemCoverage, add_counts},
 };
-use crate::faults::{Activity, PlannedFault, Sites, Target};
+use crate::faults::{Activity, FaultLayer, PlannedFault, Sites, Target};
 
 pub(crate) const NO_THREAD_PAUSED: &str = "no thread was paused, which needs instrumented code";
 
@@ -38,6 +40,8 @@ pub struct Coverage {
     pub(crate) system: SystemCoverage,
     #[serde(default, skip_serializing_if = "LossCoverage::is_empty")]
     pub(crate) losses: LossCoverage,
+    #[serde(default, skip_serializing_if = "MutexCoverage::is_empty")]
+    pub(crate) mutexes: MutexCoverage,
     #[serde(default, skip_serializing_if = "PointTable::is_empty")]
     pub(crate) points: PointTable,
     #[serde(skip)]
@@ -163,6 +167,9 @@ impl Coverage {
 
     pub(crate) fn count_fault(&mut self, kind: NemesisKind, target: Target) {
         self.losses.count(kind);
+        if FaultLayer::of(kind) != FaultLayer::Degradation {
+            self.mutexes.count(kind);
+        }
         *self.targets(kind).entry(target).or_default() += 1;
     }
 
@@ -183,6 +190,7 @@ impl Coverage {
         self.expect_faults(&[], &other.left_out);
         self.system.add(other.system.clone());
         self.losses.add(&other.losses);
+        self.mutexes.add(&other.mutexes);
         self.points.add(&other.points);
         self.thread_pause_is_optional |= other.thread_pause_is_optional;
         add_counts(&mut self.opening_faults, other.opening_faults.clone());
@@ -247,7 +255,7 @@ impl Coverage {
     }
 
     /// Returns the operations that never succeeded, each with its last of `errors`, and the losses
-    /// that unknown outcomes may hide.
+    /// of elements and mutexes that may be hidden.
     pub(crate) fn operation_gaps(&self, errors: &BTreeMap<String, String>) -> Vec<Evidence> {
         let missing = self.missing_operations().into_iter().map(|name| {
             let why = format!(
@@ -257,7 +265,8 @@ impl Coverage {
             );
             Evidence::new(Code::MissingOperation, why).about(name)
         });
-        missing.chain(self.losses.gap()).collect()
+        let hidden = self.losses.gap().into_iter().chain(self.mutexes.gap());
+        missing.chain(hidden).collect()
     }
 
     /// Notes the elements that unknown outcomes excuse after the drain, and whether the queue
@@ -267,14 +276,15 @@ impl Coverage {
             .conclude(self.happened().collect(), excused as u64, has_kept);
     }
 
-    /// Returns the kinds that a run still needs: the missing ones, and those whose losses its
-    /// dequeues may hide.
+    /// Returns the kinds that a run still needs: the missing ones, those whose losses its
+    /// dequeues may hide, and those that no mutex outlasted.
     pub(crate) fn faults_to_inject(&self) -> Vec<NemesisKind> {
         let mut kinds = self.missing_faults();
         kinds.extend(
             self.happened()
                 .filter(|kind| self.losses.must_repeat(*kind)),
         );
+        kinds.extend(self.mutexes.kinds_to_repeat());
         kinds
     }
 

@@ -73,6 +73,7 @@ impl HuntState {
         of_roles.retain(|(role, kind)| !self.coverage.system.has_hit(role, *kind));
         let mut kinds = self.coverage.missing_faults();
         kinds.extend(self.coverage.losses.open_kinds().unwrap_or_default());
+        kinds.extend(self.coverage.mutexes.kinds_to_repeat());
         MissingFaults { kinds, of_roles }
     }
 }

@@ -150,6 +150,11 @@ impl<'a> Operator<'a> {
         .await;
     }
 
+    /// Returns whether the steps of a kind take a server out.
+    pub(super) fn is_severe(&self, kind: NemesisKind) -> bool {
+        kind.changes_members() || self.declared.is_outage(kind)
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.open.get().is_empty()
     }
@@ -208,8 +213,7 @@ impl<'a> Operator<'a> {
             &procedure.fault.machines,
         );
         if self.await_turn(&procedure).await {
-            let is_severe = kind.changes_members() || self.declared.is_outage(kind);
-            let _hold = self.traffic.hold_mutexes_if(is_severe);
+            let _hold = self.traffic.hold_mutexes_if(self.is_severe(kind));
             let band = RecordedOperation::begin(&run.recorder, kind.name(), names);
             if kind.changes_members() {
                 self.change_members(&procedure).await;
@@ -305,6 +309,9 @@ impl<'a> Operator<'a> {
         if failed.len() < hit.machines.len() {
             hit.narrow(failed, sites.count_peers(&procedure.fault.machines[0]));
             self.traffic.coverage().count_hit(&hit, sites);
+            if self.declared.is_outage(procedure.kind()) {
+                self.traffic.coverage().mutexes.count(procedure.kind());
+            }
             self.durations
                 .lock()
                 .insert(procedure.kind(), procedure.began.elapsed());

@@ -403,9 +403,15 @@ impl<'a> Nemesis<'a> {
             fault.failover_limit_ms = Some(millis(self.failovers.next_wait(self.section)));
         }
         let down = self.not_running(&fault).await;
+        let is_severe = fault.action.layer() != FaultLayer::Degradation
+            || self.operator.is_severe(fault.action.kind());
         if let Some(pool) = self.traffic.clients() {
             pool.sprint_into_fault().await;
+            if is_severe && self.active.is_empty() {
+                pool.await_holder().await;
+            }
         }
+        let hold = self.traffic.hold_mutexes_if(is_severe);
         let mut traced = match self.approach(&mut fault).await {
             Approach::Ready(traced) => traced,
             Approach::Skipped => return Ok(None),
@@ -415,8 +421,6 @@ impl<'a> Nemesis<'a> {
             }
         };
         let from = self.history_time();
-        let is_severe = fault.action.layer() != FaultLayer::Degradation;
-        let hold = self.traffic.hold_mutexes_if(is_severe);
         let injection = self.machines.inject(&fault, self.traffic).await;
         self.confirm_hit(&mut fault, &mut traced, injection.as_ref().ok())
             .await;

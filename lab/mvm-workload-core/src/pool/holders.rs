@@ -5,12 +5,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mvm_check_core::operations::{Function, Value};
 use mvm_clock::Instant;
-use mvm_verdict::{Code, Evidence};
 
 use crate::{
     generator::{Generator, Invocation},
     protocol::{Answer, Completion},
 };
+
+/// The longest time for which a fault waits until there is a holder.
+pub(super) const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps holders waiting while it lives, from before a fault until its servers are back.
 #[derive(Clone, Default)]
@@ -26,8 +28,6 @@ pub(crate) struct Holders {
     calm_since: Option<Instant>,
     /// Whether clients report a held mutex as a refusal, rather than as an error or a timeout.
     has_refusals: bool,
-    has_seen_fault: bool,
-    has_checked: bool,
 }
 
 impl Holders {
@@ -46,9 +46,13 @@ impl Holders {
         self.guard.clone()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Makes the present holders wait, up to half of the `clients`. The others get new keys.
     pub(super) fn begin(&mut self, generator: &mut Generator, clients: usize) {
-        (self.has_seen_fault, self.calm_since) = (true, None);
+        self.calm_since = None;
         for (client, key) in BTreeMap::from_iter(generator.held.clone()) {
             if self.waiting.len() < clients / 2 {
                 generator.count_unknown(&acquire(&key));
@@ -83,17 +87,8 @@ impl Holders {
         self.has_refusals |= answer.end == Completion::Fail && answer.is_served();
         let is_connected = self.calm_since.is_some() && served >= self.calm_since;
         if is_connected && (answer.is_served() || !self.has_refusals) {
-            let before = self.waiting.len();
             self.waiting.retain(|_, key| call.key.as_ref() != Some(key));
-            self.has_checked |= self.waiting.len() < before;
         }
-    }
-
-    pub(crate) fn gap(&self) -> Option<Evidence> {
-        let why = "no mutex was held across a fault and then tried by another client; \
-                   run for longer, with at least two clients";
-        (self.has_seen_fault && !self.has_checked)
-            .then(|| Evidence::new(Code::NothingTested, why).about("acquire"))
     }
 }
 

@@ -303,6 +303,14 @@ impl<'s> ClientPool<'s> {
         }
     }
 
+    /// Waits briefly until a client holds a mutex, if the workload has them.
+    pub(crate) async fn await_holder(&self) {
+        let is_ready = |state: &PoolState| {
+            !state.generator.model.has_lasting_locks || !state.generator.held.is_empty()
+        };
+        self.within(holders::ACQUIRE_TIMEOUT, is_ready).await;
+    }
+
     /// Has clients write to other keys from now on, so that reads can show what a fault did to
     /// these.
     pub(crate) fn seal(&self) {

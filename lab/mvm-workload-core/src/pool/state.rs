@@ -331,7 +331,9 @@ impl PoolState {
     /// Has the holders of mutexes wait with their releases, at least while the guard lives.
     pub(crate) fn hold_mutexes(&mut self) -> HoldGuard {
         if self.generator.model.has_lasting_locks {
+            let before = self.holders.len();
             self.holders.begin(&mut self.generator, self.slots.len());
+            self.coverage.mutexes.begin(before, self.holders.len());
             // Those that wait no longer ask for their turn.
             self.turns = Turns::default();
         }
@@ -496,7 +498,11 @@ impl PoolState {
             slot.rejected_since.get_or_insert_with(Instant::now);
         }
         let served = answer.is_served().then_some(*began).or(slot.served);
+        let waiting = self.holders.len();
         self.holders.observe(invocation, answer, served);
+        if self.holders.len() < waiting {
+            self.coverage.mutexes.check();
+        }
         let ends_session = slot.is_in_session && !answer.is_served();
         slot.is_in_session = answer.is_served();
         if kind == Kind::Info || ends_session && self.checker.has_sessions() {

@@ -212,7 +212,6 @@ fn shortcomings(
     if !matches!(spec.request.source, Source::Hunt(_)) {
         evidence.extend(state.coverage.operation_gaps(&state.errors));
     }
-    evidence.extend(state.holders.gap());
     if checked.durability.is_blind {
         let why = "so many transfers had unknown outcomes that they could hide the loss of others";
         evidence.push(Evidence::new(Code::PartialCoverage, why).about("transfer"));

@@ -154,6 +154,7 @@ fn restart_mutexes(seed: u64, forgets: bool, held: fn() -> Answer) -> PoolState 
         if restart.is_none() && step >= 50 && !state.generator.held.is_empty() {
             restart = Some(step);
             guard = Some(state.hold_mutexes());
+            state.coverage.count_fault(Kill, Target::All);
             holders.retain(|_, _| !forgets);
         }
         guard.take_if(|_| restart == Some(step - 10));
@@ -189,7 +190,7 @@ fn a_forgotten_mutex_shows_although_operations_during_the_restart_are_unknown() 
             let mut state = restart_mutexes(seed, forgets, held);
             let verdict = state.checker.final_snapshot().verdict(TIMEOUT);
             assert_eq!(verdict.validity, expected, "{seed}");
-            assert_eq!(state.holders.gap(), None, "{seed}");
+            assert_eq!(state.coverage.gaps(), [], "{seed}");
             assert!(
                 (0..3).all(|client| state.invoke(client).is_some()),
                 "{seed}"
@@ -204,13 +205,15 @@ fn a_holder_that_nobody_checks_gives_up_in_time_for_the_recovery() {
     let open = state.invoke(0).unwrap();
     state.complete(0, &open, &Answer::ok(Json::Null));
     let (_guard, now) = (state.hold_mutexes(), Instant::now());
+    state.coverage.count_fault(Kill, Target::All);
     let at = |seconds| now + Duration::from_secs(seconds);
     let holders = &mut state.holders;
     assert!(holders.waits(0, at(0)) && holders.waits(0, at(200)));
     holders.recover_within(Duration::from_secs(100));
     assert!(holders.waits(0, at(200)) && holders.waits(0, at(249)));
     assert!(!holders.waits(0, at(250)));
-    assert_eq!(state.holders.gap().unwrap().code, Code::NothingTested);
+    let gap = state.coverage.gaps().pop().unwrap();
+    assert_eq!(gap.code, Code::NothingTested);
 }
 
 #[test]
