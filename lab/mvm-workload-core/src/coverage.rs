@@ -168,7 +168,7 @@ impl Coverage {
     pub(crate) fn count_fault(&mut self, kind: NemesisKind, target: Target) {
         self.losses.count(kind);
         if FaultLayer::of(kind) != FaultLayer::Degradation {
-            self.mutexes.count(kind);
+            self.mutexes.count(kind, target);
         }
         *self.targets(kind).entry(target).or_default() += 1;
     }

@@ -255,8 +255,10 @@ impl Nemesis<'_> {
             return false;
         };
         let (since, damaged) = (Instant::now(), self.machines.damaged());
-        pool.within(self.section.every, |it| it.serves_all(since, &damaged))
-            .await
+        pool.within(self.section.every, |it| {
+            it.serves_all_but_holders(since, &damaged)
+        })
+        .await
     }
 
     /// Starts the servers of the active fault at `place`, and injects it again at its call.

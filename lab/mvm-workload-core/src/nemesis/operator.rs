@@ -277,11 +277,12 @@ impl<'a> Operator<'a> {
             // A command that failed may still have had an effect.
             endings.push(self.end_operation(kind, steps));
         }
+        // This comes before the seal, whose new holders have not outlasted the outage.
+        self.count(procedure, &failed);
         // A later write of the same key would hide one that the outage has lost.
         if self.declared.is_outage(kind) {
             self.traffic.seal();
         }
-        self.count(procedure, &failed);
         if self.declared.is_outage(kind) || self.step(kind, StepName::End).is_some() {
             procedure.until_end().await;
             join_all(endings).await;
@@ -308,9 +309,10 @@ impl<'a> Operator<'a> {
         let (mut hit, sites) = (procedure.fault.clone(), &self.machines.sites);
         if failed.len() < hit.machines.len() {
             hit.narrow(failed, sites.count_peers(&procedure.fault.machines[0]));
-            self.traffic.coverage().count_hit(&hit, sites);
-            if self.declared.is_outage(procedure.kind()) {
-                self.traffic.coverage().mutexes.count(procedure.kind());
+            let mut coverage = self.traffic.coverage();
+            coverage.count_hit(&hit, sites);
+            if self.is_severe(procedure.kind()) {
+                coverage.mutexes.count(procedure.kind(), hit.target);
             }
             self.durations
                 .lock()

@@ -407,7 +407,7 @@ impl<'a> Nemesis<'a> {
             || self.operator.is_severe(fault.action.kind());
         if let Some(pool) = self.traffic.clients() {
             pool.sprint_into_fault().await;
-            if is_severe && self.active.is_empty() {
+            if is_severe {
                 pool.await_holder().await;
             }
         }

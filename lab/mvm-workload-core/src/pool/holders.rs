@@ -50,6 +50,10 @@ impl Holders {
         self.waiting.len()
     }
 
+    pub(super) fn contains(&self, client: usize) -> bool {
+        self.waiting.contains_key(&client)
+    }
+
     /// Makes the present holders wait, up to half of the `clients`. The others get new keys.
     pub(super) fn begin(&mut self, generator: &mut Generator, clients: usize) {
         self.calm_since = None;
@@ -68,7 +72,7 @@ impl Holders {
         if self.calm_since.is_some_and(|at| now >= at + self.patience) {
             self.waiting.clear();
         }
-        self.waiting.contains_key(&client)
+        self.contains(client)
     }
 
     /// Sometimes returns an attempt at a waiting holder's mutex, for a client that holds none.

@@ -38,3 +38,17 @@ fn a_server_that_forgets_its_mutexes_at_a_restart_fails() {
     test.write("client.py", CLIENT);
     test.expect("test . --faults kill --time 10s", 1, "two holders at once");
 }
+
+#[test]
+fn a_declared_outage_that_no_mutex_outlasts_is_unknown() {
+    let restart = "operations.restart = { begin = 'true', outage = true }, kinds = []";
+    let server = r#"["sh", "-c", "echo 1 > /tmp/pid; exec httpd -f -h /tmp"]"#;
+    let topology = TOPOLOGY
+        .replace("register", "mutex")
+        .replace("kinds = []", restart)
+        .replace(r#"["httpd", "-f"]"#, server);
+    let test = Test::new(&topology, "");
+    test.write("client.py", CLIENT);
+    let gap = "no mutex was held across restart";
+    test.expect("test . --faults restart", 3, gap);
+}

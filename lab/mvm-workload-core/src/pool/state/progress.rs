@@ -59,6 +59,13 @@ impl PoolState {
         self.unserved_slots(since, except).next().is_none()
     }
 
+    /// Like [`Self::serves_all`], but excuses the clients that wait with a mutex.
+    pub(crate) fn serves_all_but_holders(&self, since: Instant, except: &[String]) -> bool {
+        self.unserved_slots(since, except)
+            .filter_map(|slot| self.slots.element_offset(slot))
+            .all(|client| self.holders.contains(client))
+    }
+
     /// Returns the machines with a client that has had no success after `since`, each with its last
     /// error.
     pub(crate) fn unserved(&self, since: Instant, except: &[String]) -> BTreeMap<String, String> {

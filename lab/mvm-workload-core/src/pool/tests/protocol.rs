@@ -9,6 +9,10 @@ use super::*;
 /// Two machines with a client each. `code` may change the `answer` of [`REGISTER`], or with
 /// `fail(error)` replace the operation.
 fn two_machines(code: &str, keys: &str) -> (TempDir, ClientSpec) {
+    two_machines_of("register", code, keys)
+}
+
+fn two_machines_of(kind: &str, code: &str, keys: &str) -> (TempDir, ClientSpec) {
     let folder = tempfile::tempdir().unwrap();
     let hook = format!(
         "
@@ -22,7 +26,7 @@ fn two_machines(code: &str, keys: &str) -> (TempDir, ClientSpec) {
     let client = REGISTER.replace("\n    if call[\"f\"] == \"leader\":", &hook);
     std::fs::write(folder.path().join("client.py"), client).unwrap();
     let text = format!(
-        "[machines.n1]\n[machines.n2]\n[workload]\nkind = 'register'\nport = 1\nclients = 2\nprogram = ['python3', 'client.py']\n{keys}"
+        "[machines.n1]\n[machines.n2]\n[workload]\nkind = '{kind}'\nport = 1\nclients = 2\nprogram = ['python3', 'client.py']\n{keys}"
     );
     let spec = spec_in(folder.path(), &text, Request::default()).unwrap();
     (folder, spec)
@@ -30,7 +34,16 @@ fn two_machines(code: &str, keys: &str) -> (TempDir, ClientSpec) {
 
 /// Runs `test` while the clients work, with the port of n2 in a state.
 async fn with_pool(code: &str, n2: PortState, test: impl AsyncFnOnce(&ClientPool<'_>)) {
-    let (folder, spec) = two_machines(code, "");
+    with_pool_of("register", code, n2, test).await;
+}
+
+async fn with_pool_of(
+    kind: &str,
+    code: &str,
+    n2: PortState,
+    test: impl AsyncFnOnce(&ClientPool<'_>),
+) {
+    let (folder, spec) = two_machines_of(kind, code, "");
     let launcher = launcher(&spec, folder.path());
     launcher.addresses.servers[1].state.set(n2);
     let observer = launcher.set_up(TIMEOUT).await.unwrap();
@@ -41,6 +54,21 @@ async fn with_pool(code: &str, n2: PortState, test: impl AsyncFnOnce(&ClientPool
         ended = timeout(TIMEOUT, test(&pool)) => ended.unwrap(),
         never = pool.run(observer) => match never {},
     }
+}
+
+#[tokio::test]
+async fn a_fault_waits_for_a_holder() {
+    let code = "if f == 'acquire': count += 1\nif f == 'acquire' and count < 3: fail('busy')";
+    with_pool_of("mutex", code, PortState::Open, async |pool| {
+        pool.until(|state| state.checker.count() > 0).await;
+        pool.await_holder().await;
+        let (_guard, since) = (pool.state().hold_mutexes(), Instant::now());
+        assert_eq!(pool.state().holders.len(), 1);
+        pool.until(|state| state.serves_all_but_holders(since, &[]))
+            .await;
+        assert!(!pool.state().serves_all(since, &[]));
+    })
+    .await;
 }
 
 #[tokio::test]
