@@ -110,14 +110,32 @@ impl Pty {
         }
     }
 
-    /// Sends a signal to the program alone.
-    pub(crate) fn signal(&self, name: &str) {
+    /// The process id of the program.
+    fn program(&self) -> String {
         let shell = self.shell.id();
         let children = fs::read_to_string(format!("/proc/{shell}/task/{shell}/children")).unwrap();
+        children.trim().to_owned()
+    }
+
+    /// Sends a signal to the program alone.
+    pub(crate) fn signal(&self, name: &str) {
+        let program = self.program();
         let sent = Command::new("kill")
-            .args([&format!("-{name}"), children.trim()])
+            .args([&format!("-{name}"), &program])
             .status();
-        assert!(sent.unwrap().success(), "{children:?}");
+        assert!(sent.unwrap().success(), "{program:?}");
+    }
+
+    /// Waits until the program's main thread blocks. Python misses a Ctrl-C that arrives after it
+    /// has printed a prompt and before it waits for input.
+    #[track_caller]
+    pub(crate) fn wait_until_blocked(&self) {
+        let status = format!("/proc/{}/status", self.program());
+        let deadline = Instant::now() + HANG;
+        while !fs::read_to_string(&status).unwrap().contains("State:\tS") {
+            assert!(Instant::now() < deadline, "the program is still busy");
+            thread::sleep(LOOK_INTERVAL);
+        }
     }
 
     /// Whether keys come to the program as they are.

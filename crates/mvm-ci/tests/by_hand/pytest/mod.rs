@@ -350,6 +350,7 @@ fn the_debugger_keeps_the_machines_beyond_the_time_limit() {
     );
     let mut terminal = project.at_terminal(&["pytest", "--pdb", "-k", "debugged"]);
     assert_has(&terminal.see("(Pdb) "), &["report: file://"]);
+    terminal.wait_until_blocked();
     terminal.type_in("\x03");
     terminal.see("(Pdb) ");
     terminal.type_in("p node.succeed('sleep 16; cat /tmp/state').upper()\n");
