@@ -227,9 +227,12 @@ fn converse(mut stream: &UnixStream) -> io::Result<wire::ProbeResult> {
             }
         }
         let mut buffer = [0; 4096];
-        match stream.read(&mut buffer)? {
-            0 => return Err(io::Error::other("it ended without an answer")),
-            count => received.extend(&buffer[..count]),
+        match stream.read(&mut buffer) {
+            Ok(0) => return Err(io::Error::other("it ended without an answer")),
+            Ok(count) => received.extend(&buffer[..count]),
+            // The kernel does not restart a read that has a timeout.
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
         }
     }
 }

@@ -577,6 +577,24 @@ async fn a_program_that_is_no_supervisor_is_told() {
     );
 }
 
+/// A stop interrupts a read that has a timeout, as do a signal handler and a tracer that attaches.
+#[test]
+fn a_probe_continues_after_an_interruption() {
+    let thread = fs::canonicalize("/proc/thread-self").unwrap();
+    let (thread, program) = (thread.display(), support::PROGRAM);
+    let script = format!(
+        "#!/bin/sh
+        wait_for() {{ until grep -q \"^State:.$1\" {thread}/status; do sleep 0.01; done; }}
+        wait_for S; kill -STOP $PPID; wait_for T; kill -CONT $PPID
+        exec '{program}' \"$@\""
+    );
+    let folder = tempfile::tempdir().unwrap();
+    let supervisor = folder.path().join("supervisor");
+    support::write_script(&supervisor, &script);
+    let probed = Isolation::probe_with(supervisor).unwrap();
+    assert_eq!(probed.kind(), isolations()[0].kind());
+}
+
 #[tokio::test]
 async fn the_isolation_says_what_applies() {
     let text = subreaper().to_string();
