@@ -2,8 +2,8 @@
 #
 # Runs a command on x86-64 Debian with tools for arm64: cargo can build for aarch64-unknown-linux-gnu,
 # apt downloads arm64 packages, and $CROSS_RUNNER runs arm64 programs. The packages
-# gcc-aarch64-linux-gnu and libc6-dev-arm64-cross must be installed. The other tools are unpacked into
-# the target folder, because installing them could replace the host's Rust or QEMU.
+# gcc-aarch64-linux-gnu and libc6-dev-arm64-cross must be installed, and that target of rustup. QEMU is
+# unpacked into the target folder, because installing it could replace the host's.
 set -eu
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/cross")
 
@@ -35,21 +35,12 @@ unpack() (
 )
 
 configure_apt amd64 amd64,arm64
+export CROSS_HOST_APT_CONFIG="$APT_CONFIG"
 if [ -z "$(find "$tools/apt" -name updated -mtime -1)" ]; then
     # Without this option a network error is a success, and the lists would be missing for a day.
     if apt-get update --error-on=any >&2; then touch "$tools/apt/updated"; fi
 fi
 [ -d "$tools/qemu" ] || unpack qemu qemu-user-static
-
-# Debian's compiler stands in, unless `rustup target add` has brought the standard library.
-if [ ! -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ]; then
-    [ -d "$tools/rust" ] || unpack rust rustc-web libstd-rust-web-dev:arm64 \
-        $(apt-cache depends --recurse --important rustc-web | grep -E '^(libstd-rust-web|libllvm|libz3|libedit|libxml2|libicu|libbsd)[^:]*$')
-    # Unlike RUSTC, this variable also reaches the nested build of the agent.
-    export CARGO_BUILD_RUSTC="$tools/rust/usr/bin/rustc"
-    export LD_LIBRARY_PATH="$tools/rust/usr/lib/x86_64-linux-gnu"
-    unset RUSTC
-fi
 
 configure_apt arm64 arm64
 export CROSS_PREFIX=aarch64-linux-gnu- CROSS_RUNNER=qemu-aarch64-static

@@ -102,6 +102,7 @@ jobs:
           # The checkout belongs to another user than this container's.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
+          rustup target add aarch64-unknown-linux-gnu
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: programs

@@ -44,7 +44,24 @@ if [ ! -f "$folder/redis.tar" ]; then
     make_image
 fi
 
+fetch_compiler() (
+    export APT_CONFIG="$CROSS_HOST_APT_CONFIG"
+    rm -rf "$folder/rust.new"
+    unpack "$folder/rust.new" rustc-web libstd-rust-web-dev:arm64 $(apt-cache depends --recurse --important rustc-web |
+        grep -E '^(libstd-rust-web|libllvm|libz3|libedit|libxml2|libicu|libbsd)[^:]*$')
+    mv "$folder/rust.new" "$folder/rust"
+)
+
+# Debian's compiler stands in, unless `rustup target add` has brought the standard library. It is
+# older than the workspace requires: enough for the agent, but not for the whole program.
+flags=
+if [ ! -d "$(rustc --print target-libdir --target $triple)" ]; then
+    [ -d "$folder/rust" ] || fetch_compiler
+    export RUSTC="$folder/rust/usr/bin/rustc" LD_LIBRARY_PATH="$folder/rust/usr/lib/x86_64-linux-gnu"
+    flags=--ignore-rust-version
+fi
+
 # As the build script of mvm-machine-core builds it.
-CARGO_ENCODED_RUSTFLAGS=-Ctarget-feature=+crt-static cargo build --profile agent --target $triple \
+CARGO_ENCODED_RUSTFLAGS=-Ctarget-feature=+crt-static cargo build $flags --profile agent --target $triple \
     --package mvm-agent --bin mvm-agent --no-default-features --features daemon --target-dir "$folder/build"
 cp "$folder/build/$triple/agent/mvm-agent" "$kit/"
