@@ -53,7 +53,7 @@ fetch_compiler() (
 )
 
 # Debian's compiler stands in, unless `rustup target add` has brought the standard library. It is
-# older than the workspace requires: enough for the agent, but not for the whole program.
+# older than the workspace requires, so only tests use it.
 flags=
 if [ ! -d "$(rustc --print target-libdir --target $triple)" ]; then
     [ -d "$folder/rust" ] || fetch_compiler
