@@ -71,7 +71,7 @@ pub enum ProbeError {
 
 impl Isolation {
     /// Finds out what this host allows, by trying, with this very executable as supervisor. Blocks for some
-    /// milliseconds, ten seconds at most.
+    /// milliseconds, and gives up after ten seconds of uninterrupted silence.
     ///
     /// # Errors
     ///

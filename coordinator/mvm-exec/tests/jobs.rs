@@ -585,7 +585,7 @@ fn a_probe_continues_after_an_interruption() {
     let script = format!(
         "#!/bin/sh
         wait_for() {{ until grep -q \"^State:.$1\" {thread}/status; do sleep 0.01; done; }}
-        wait_for S; kill -STOP $PPID; wait_for T; kill -CONT $PPID
+        wait_for S; kill -STOP $PPID; wait_for '[Tt]'; kill -CONT $PPID
         exec '{program}' \"$@\""
     );
     let folder = tempfile::tempdir().unwrap();

@@ -103,7 +103,7 @@ impl Interpreter {
             _ = kill_process(pid, Signal::ABORT);
         }
         _ = self.channel.get_ref().set_read_timeout(Some(STACK_TIMEOUT));
-        _ = self.channel.read(&mut [0]);
+        _ = self.channel.read_exact(&mut [0]);
     }
 
     /// Returns the file of the model, with the line at which Python crashed.
