@@ -63,6 +63,9 @@ impl Drop for ListedPid<'_> {
 pub(crate) struct Usage {
     /// Their exchanges with machines, without a proxy. Few of brief connections are among them.
     pub(crate) direct: u64,
+    /// Whether any process was seen to reach a machine. If not, each server may be a proxy: samples
+    /// miss the processes of other users, and most brief connections.
+    pub(crate) has_seen_machine: bool,
     pub(crate) others: Vec<OtherServer>,
     /// The servers that proxies use besides the machines.
     pub(crate) backends: Vec<OtherServer>,
@@ -75,9 +78,8 @@ pub(crate) struct OtherServer {
     pub(crate) exchanges: u64,
     /// Whether the clients keep making brief connections to it, which may be too many to count.
     pub(crate) is_reopened: bool,
-    /// Whether a client has started it, or it was seen to reach a machine. If no process was, then
-    /// each server may: samples miss the processes of other users, and most brief connections.
-    pub(crate) may_be_proxy: bool,
+    /// Whether a client has started it, or it was seen to reach a machine.
+    pub(crate) is_proxy: bool,
 }
 
 /// A thread that takes samples until this is dropped.

@@ -222,7 +222,6 @@ impl Servers {
 
     pub(super) fn usage(&self) -> Usage {
         let reaches_lab = |from| self.reached_from(from).iter().any(|it| self.is_lab(*it));
-        let has_seen_machine = self.servers.keys().any(|it| self.machines.contains(it));
         let closings = |address| self.closings.get(&address).copied().unwrap_or(0);
         let describe = |(&address, server): (&SocketAddr, &Server)| {
             let brief = Some(server.brief).filter(|it| *it >= BRIEF_FOR_CLOSINGS);
@@ -232,7 +231,7 @@ impl Servers {
                 exchanges: server.exchanges.max(closings),
                 is_reopened: server.brief >= BRIEF_MIN
                     && server.brief * SAMPLES_PER_BRIEF_MAX >= self.samples,
-                may_be_proxy: server.is_own || !has_seen_machine || reaches_lab(address),
+                is_proxy: server.is_own || reaches_lab(address),
             }
         };
         let used = self
@@ -247,10 +246,11 @@ impl Servers {
             address,
             exchanges: self.servers[&address].as_backend.max(closings(address)),
             is_reopened: false,
-            may_be_proxy: false,
+            is_proxy: false,
         });
         Usage {
             direct: self.direct,
+            has_seen_machine: self.servers.keys().any(|it| self.machines.contains(it)),
             backends: backends.collect(),
             others,
         }

@@ -109,7 +109,7 @@ fn another_server_is_seen_however_a_client_connects() {
         let usage = watch(&machine, &client, |usage| {
             usage.direct >= 50 && usage.others.iter().any(|it| it.exchanges >= 50)
         });
-        let found = Vec::from_iter(usage.others.iter().map(|it| (it.address, it.may_be_proxy)));
+        let found = Vec::from_iter(usage.others.iter().map(|it| (it.address, it.is_proxy)));
         assert_eq!(found, [(server.address(), false)], "{work}");
     }
 }
@@ -156,7 +156,8 @@ fn an_attempt_without_an_answer_is_no_use_of_a_server() {
     ));
     let mut servers = Servers::new([machine.address()].into());
     servers.sample(vec![client.process.pid()]).unwrap();
-    assert!(servers.usage().others.is_empty());
+    let usage = servers.usage();
+    assert!(usage.others.is_empty() && !usage.has_seen_machine);
 }
 
 #[test]
@@ -178,7 +179,7 @@ fn proxies_are_followed_and_ports_of_the_lab_are_no_other_servers() {
         usage.backends.iter().any(|it| it.exchanges >= 50)
     });
     let found = |servers: Vec<OtherServer>| {
-        BTreeSet::from_iter(servers.iter().map(|it| (it.address, it.may_be_proxy)))
+        BTreeSet::from_iter(servers.iter().map(|it| (it.address, it.is_proxy)))
     };
     let expected = [(idle.address(), false), (outer.address(), true)];
     assert_eq!((found(usage.others), usage.direct), (expected.into(), 0));
@@ -201,7 +202,7 @@ fn the_exchanges_of_a_proxy_that_a_client_starts_are_not_direct() {
             .iter()
             .any(|it| it.exchanges >= 200 + 4 * usage.direct)
     });
-    assert!(usage.others.iter().all(|it| it.may_be_proxy), "{usage:?}");
+    assert!(usage.others.iter().all(|it| it.is_proxy), "{usage:?}");
 }
 
 #[test]
@@ -214,7 +215,7 @@ fn a_server_that_a_client_starts_may_be_a_proxy_for_a_machine_that_is_down() {
         machine.port
     );
     let usage = watch(&machine, &client, |usage| {
-        usage.direct > 0 && usage.others.iter().any(|it| it.may_be_proxy)
+        usage.direct > 0 && usage.others.iter().any(|it| it.is_proxy)
     });
-    assert_eq!(usage.others.len(), 1);
+    assert!(usage.others.len() == 1 && usage.has_seen_machine);
 }

@@ -74,8 +74,9 @@ impl Exchange {
         let changes = self.changes - before.changes;
         let enough =
             changes_per_transfer(model).map_or(1, |most| EXCHANGES_MIN.max(changes / most));
+        let may_be_proxy = |it: &&OtherServer| it.is_proxy || !usage.has_seen_machine;
         let (proxies, mut others): (Vec<OtherServer>, Vec<OtherServer>) =
-            usage.others.iter().partition(|it| it.may_be_proxy);
+            usage.others.iter().partition(may_be_proxy);
         let transfers = self.transfers.total() - before.transfers.total();
         let forwarded = (transfers / 2).saturating_sub(usage.direct);
         let received = exchanges(&proxies);
@@ -95,8 +96,14 @@ fn exchanges(servers: &[OtherServer]) -> u64 {
     servers.iter().map(|it| it.exchanges).sum()
 }
 
-pub(super) fn busiest<'s>(servers: impl Iterator<Item = &'s OtherServer>) -> Option<SocketAddr> {
+fn busiest<'s>(servers: impl Iterator<Item = &'s OtherServer>) -> Option<SocketAddr> {
     Some(servers.max_by_key(|it| it.exchanges)?.address)
+}
+
+/// Returns the other server that may explain an anomaly. An anomaly can end a run before a sample
+/// has seen a machine, so only a known proxy is ruled out.
+pub(super) fn suspect(usage: &Usage) -> Option<SocketAddr> {
+    busiest(usage.others.iter().filter(|it| !it.is_proxy))
 }
 
 /// Returns the evidence of a server that may have served operations. A rule can allow its address.
@@ -156,14 +163,14 @@ mod tests {
             address: ([127, 0, 0, 1], 6379).into(),
             exchanges,
             is_reopened: false,
-            may_be_proxy: false,
+            is_proxy: false,
         };
         let with = |exchanges, change: fn(&mut OtherServer)| {
             let mut server = server(exchanges);
             change(&mut server);
             server
         };
-        let proxy = |exchanges| with(exchanges, |it| it.may_be_proxy = true);
+        let proxy = |exchanges| with(exchanges, |it| it.is_proxy = true);
         let backend = |exchanges| with(exchanges, |it| it.address.set_port(1));
         let reopened = with(3, |it| it.is_reopened = true);
         // The clients have 2,000 changes. The numbers are the exchanges with machines: all, and
@@ -203,6 +210,7 @@ mod tests {
             let (backends, others) = others.into_iter().partition(|it| it.address.port() == 1);
             let usage = Usage {
                 direct,
+                has_seen_machine: true,
                 others,
                 backends,
             };
@@ -213,6 +221,31 @@ mod tests {
                     .is_some()
             });
             assert_eq!(found, [0, 1, 2].map(|place| place < expected), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_may_be_an_unseen_proxy_is_only_a_suspect() {
+        let address = ([127, 0, 0, 1], 6379).into();
+        let (before, after) = (at((0, 70, 70, 0)), at((9000, 2070, 4070, 4000)));
+        for (has_seen_machine, is_proxy, expected) in [
+            (true, false, [Some(address), Some(address)]),
+            (false, false, [None, Some(address)]),
+            (true, true, [None, None]),
+        ] {
+            let server = OtherServer {
+                address,
+                exchanges: 4000,
+                is_reopened: false,
+                is_proxy,
+            };
+            let usage = Usage {
+                has_seen_machine,
+                others: vec![server],
+                ..Usage::default()
+            };
+            let used = after.other_server_since(before, &usage, DataModel::Register);
+            assert_eq!([used, suspect(&usage)], expected, "{usage:?}");
         }
     }
 

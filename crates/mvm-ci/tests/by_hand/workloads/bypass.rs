@@ -85,6 +85,10 @@ fn a_client_that_goes_on_to_a_server_on_the_host_does_not_pass() {
     run(TOPOLOGY, &format!("count % 50 or {redirect}"), 0, "passed");
     let loss = "kept = kept or http.client.HTTPConnection(OTHER); kept.sock or kept.connect(); values.clear()";
     let loss = loss.replace("OTHER", &format!("{other:?}"));
-    run(TOPOLOGY, &loss, 1, &format!("connected to {other}"));
+    let remark = format!("connected to {other}");
+    run(TOPOLOGY, &loss, 1, &remark);
+    // That run is so short that samples may miss all connections to the machine. This one has none.
+    test.write("client.py", &client.replace("BUG", &loss));
+    test.expect("test . --time 5s", 1, &remark);
     assert!(server.wait().unwrap().success());
 }

@@ -254,7 +254,7 @@ impl ClientDriver<'_> {
         if let Some(address) = now.other_server_since(before, &usage, model) {
             return Some(exchange::other_server(address));
         }
-        *self.suspect.lock() = exchange::busiest(usage.others.iter().filter(|it| !it.may_be_proxy));
+        *self.suspect.lock() = exchange::suspect(&usage);
         now.bypass_since(before, self.spec.clients, model)
     }
 
