@@ -103,7 +103,8 @@ fn busiest<'s>(servers: impl Iterator<Item = &'s OtherServer>) -> Option<SocketA
 /// Returns the other server that may explain an anomaly. An anomaly can end a run before a sample
 /// has seen a machine, so only a known proxy is ruled out.
 pub(super) fn suspect(usage: &Usage) -> Option<SocketAddr> {
-    busiest(usage.others.iter().filter(|it| !it.is_proxy))
+    let servers = usage.others.iter().chain(&usage.backends);
+    busiest(servers.filter(|it| !it.is_proxy))
 }
 
 /// Returns the evidence of a server that may have served operations. A rule can allow its address.
@@ -115,11 +116,11 @@ pub(super) fn other_server(address: SocketAddr) -> Evidence {
     Evidence::new(Code::NothingTested, why).about(address.to_string())
 }
 
-/// Returns the remark about a server that was used too little for [`other_server`].
+/// Returns the remark about a [`suspect`].
 pub(super) fn possible_cause(address: SocketAddr) -> String {
     format!(
-        "a client was connected to {address}, which is not a machine; if it sends operations \
-         there, that may be the cause"
+        "a client or its proxy was connected to {address}, which is not a machine; if it sends \
+         operations there, that may be the cause"
     )
 }
 
@@ -247,6 +248,22 @@ mod tests {
             let used = after.other_server_since(before, &usage, DataModel::Register);
             assert_eq!([used, suspect(&usage)], expected, "{usage:?}");
         }
+    }
+
+    #[test]
+    fn another_backend_of_a_proxy_is_a_suspect() {
+        let server = |port, exchanges, is_proxy| OtherServer {
+            address: ([127, 0, 0, 1], port).into(),
+            exchanges,
+            is_reopened: false,
+            is_proxy,
+        };
+        let usage = Usage {
+            others: vec![server(1, 4000, true)],
+            backends: vec![server(2, 20, false)],
+            ..Usage::default()
+        };
+        assert_eq!(suspect(&usage).map(|it| it.port()), Some(2));
     }
 
     #[test]

@@ -90,5 +90,9 @@ fn a_client_that_goes_on_to_a_server_on_the_host_does_not_pass() {
     // That run is so short that samples may miss all connections to the machine. This one has none.
     test.write("client.py", &client.replace("BUG", &loss));
     test.expect("test . --time 5s", 1, &remark);
+    let busy = format!("get(machine); {redirect}; values.clear()");
+    test.write("client.py", &client.replace("BUG", &busy));
+    let said = test.expect("test . --time 5s --keep-going", 1, &remark);
+    assert!(said.contains(&rule), "{said}");
     assert!(server.wait().unwrap().success());
 }

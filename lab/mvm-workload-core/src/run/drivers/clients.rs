@@ -121,7 +121,7 @@ struct ClientDriver<'a> {
     observer: Mutex<Option<ClientProcess>>,
     before_faults: Mutex<Exchange>,
     connections: Mutex<Option<io::Result<ConnectionWatch>>>,
-    /// Another server that was used too little for an unknown verdict. It may explain an anomaly.
+    /// A server besides the machines that may explain an anomaly.
     suspect: Mutex<Option<SocketAddr>>,
     ending: Mutex<Ending>,
 }
@@ -251,10 +251,10 @@ impl ClientDriver<'_> {
     fn bypass(&self) -> Option<Evidence> {
         let (before, now) = (*self.before_faults.lock(), self.exchange());
         let (usage, model) = (self.usage(), self.spec.model.kind);
+        *self.suspect.lock() = exchange::suspect(&usage);
         if let Some(address) = now.other_server_since(before, &usage, model) {
             return Some(exchange::other_server(address));
         }
-        *self.suspect.lock() = exchange::suspect(&usage);
         now.bypass_since(before, self.spec.clients, model)
     }
 
