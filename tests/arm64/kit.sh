@@ -1,6 +1,7 @@
 # sh packaging/cross.sh sh tests/arm64/kit.sh FOLDER
 #
-# Makes FOLDER/guests, a guest kit with an arm64 agent, and FOLDER/redis.tar, an arm64 container image.
+# Makes FOLDER/guests, a guest kit with an arm64 agent, FOLDER/redis.tar, an arm64 container image,
+# and FOLDER/waiter.
 set -eu
 folder=$1
 kit=$folder/guests
@@ -43,6 +44,8 @@ if [ ! -f "$folder/redis.tar" ]; then
     make_kit
     make_image
 fi
+
+"${CROSS_PREFIX}gcc" -static -o "$folder/waiter" tests/arm64/waits/wait.c
 
 fetch_compiler() (
     export APT_CONFIG="$CROSS_HOST_APT_CONFIG"

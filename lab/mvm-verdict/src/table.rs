@@ -78,8 +78,7 @@ codes! {
          target."
         "If the commands sync their files or keep none, name the container with `--servers`."
     Traced "traced" Remark [ExcusesAll]
-        "A service crashed or logged an error while the lab traced it, which delays and interrupts \
-         its calls."
+        "A service crashed or logged an error while the lab traced it, which delays its calls."
         "See whether it recurs with `aim = false` in `[faults]`. Allow it to count such failures."
     HostStarved "host-starved" Remark [ExcusesTimeouts]
         "Machines waited for the host's CPUs during much of a wait."

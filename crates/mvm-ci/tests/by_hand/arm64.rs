@@ -36,6 +36,12 @@ fn snapshots_replays_and_a_workload_on_a_container_work() {
     with_guests(r#""$0" test tests/arm64/redis --faults power,pause,hang,clock --time 30s"#);
 }
 
+#[test]
+#[ignore = "downloads cross tools, and builds the agent for arm64"]
+fn tracing_interrupts_no_wait() {
+    with_guests(r#""$0" test tests/arm64/waits"#);
+}
+
 /// QEMU's counter ticks at 1 GHz at most, so a machine that assumes 4 GHz has a clock that is four
 /// times slower. With a true clock, the machines inside it time out.
 #[test]

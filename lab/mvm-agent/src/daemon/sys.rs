@@ -80,13 +80,16 @@ pub(super) const FOLLOW: usize = (libc::PTRACE_O_TRACESYSGOOD
     | libc::PTRACE_O_TRACEVFORK
     | libc::PTRACE_O_TRACEEXEC) as usize;
 
-/// Traces a thread until the calling thread has ended, and asks it to stop.
-pub(super) fn interrupt(thread: i32, options: usize) -> io::Result<()> {
-    // SAFETY: these requests take only numbers.
-    unsafe {
-        check(libc::ptrace(libc::PTRACE_SEIZE, thread, 0_usize, options) as _)?;
-        check(libc::ptrace(libc::PTRACE_INTERRUPT, thread, 0_usize, 0_usize) as _)
-    }
+/// Traces a thread until the calling thread has ended. The thread does not notice that.
+pub(super) fn seize(thread: i32, options: usize) -> io::Result<()> {
+    // SAFETY: this request takes only numbers.
+    check(unsafe { libc::ptrace(libc::PTRACE_SEIZE, thread, 0_usize, options) } as _)
+}
+
+/// Asks a traced thread to stop. That fails only if it has ended.
+pub(super) fn interrupt(thread: i32) {
+    // SAFETY: this request takes only numbers.
+    unsafe { libc::ptrace(libc::PTRACE_INTERRUPT, thread, 0_usize, 0_usize) };
 }
 
 /// The ways to end a stop of a traced thread.
@@ -148,17 +151,26 @@ pub(super) fn call_stop(thread: i32) -> Option<CallStop> {
     }
 }
 
-/// Returns the general registers of a thread, once [`interrupt`] has stopped it.
-pub(super) fn registers(thread: i32) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0_u8; size_of::<libc::user_regs_struct>()];
-    let (iov_base, iov_len) = (bytes.as_mut_ptr().cast(), bytes.len());
-    let (mut buffer, set) = (
-        libc::iovec { iov_base, iov_len },
-        libc::NT_PRSTATUS as usize,
-    );
+/// The general registers of a thread, in the order of `user_regs_struct`.
+pub(super) type Registers = [u64; size_of::<libc::user_regs_struct>() / 8];
+
+/// Returns the general registers of a stopped thread.
+pub(super) fn registers(thread: i32) -> io::Result<Registers> {
+    let mut registers = [0; _];
+    let request = libc::PTRACE_GETREGSET as _;
+    register_set(request, thread, libc::NT_PRSTATUS, &mut registers).map(|()| registers)
+}
+
+/// Writes a set of registers of a stopped thread, such as `NT_PRSTATUS`.
+pub(super) fn set_registers(thread: i32, set: i32, words: &mut [u64]) -> io::Result<()> {
+    register_set(libc::PTRACE_SETREGSET as _, thread, set, words)
+}
+
+fn register_set(request: i64, thread: i32, set: i32, words: &mut [u64]) -> io::Result<()> {
+    let (iov_base, iov_len) = (words.as_mut_ptr().cast(), size_of_val(words));
+    let mut buffer = libc::iovec { iov_base, iov_len };
     // SAFETY: the kernel writes only to `buffer`, and within the bytes that it describes.
-    check(unsafe { libc::ptrace(libc::PTRACE_GETREGSET, thread, set, &raw mut buffer) } as _)?;
-    Ok(bytes)
+    check(unsafe { libc::ptrace(request as _, thread, set as usize, &raw mut buffer) } as _)
 }
 
 /// What [`spawn`] starts.

@@ -61,3 +61,84 @@ ctypes.CDLL(None).prctl(0x59616d61, os.getppid(), 0, 0, 0); input('\\n'); {endin
         assert_eq!(folder.path().join("held").exists(), status == 0);
     }
 }
+
+/// Starts a program, and a tracer once the program has printed a line and sleeps.
+fn trace_sleeper(program: &str) -> [(Child, impl FnMut() -> String + use<>); 2] {
+    let script = format!(
+        "import ctypes, os, select, signal, socket, struct, threading
+c = ctypes.CDLL(None, use_errno=True); c.prctl(0x59616d61, os.getppid(), 0, 0, 0)
+{program}"
+    );
+    let (server, mut line) = spawn(Command::new("python3").args(["-uc", &script]));
+    line();
+    await_sleep(&server);
+    let order = json!({
+        "selector": {"name": "a.service", "unit": "a", "services": {"a": server.id()}},
+        "from": "Now",
+    });
+    let mut agent = Command::new(env!("CARGO_BIN_EXE_mvm-agent"));
+    [
+        (server, line),
+        spawn(agent.args(["trace", &order.to_string()])),
+    ]
+}
+
+/// Waits until a process sleeps without a pending signal, or has ended.
+fn await_sleep(process: &Child) {
+    loop {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
+        let sleeps = status.contains("State:\tS") && status.contains("ShdPnd:\t0000000000000000");
+        if sleeps || status.contains("State:\tZ") {
+            return;
+        }
+        std::thread::yield_now();
+    }
+}
+
+#[test]
+fn a_wait_is_interrupted_only_by_a_signal_with_a_handler() {
+    use rustix::process::{Pid, Signal, kill_process};
+    let prelude = "signal.signal(signal.SIGUSR1, lambda *_: None)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR2])
+buffer, poll, (near, far) = ctypes.create_string_buffer(128), select.epoll(), socket.socketpair()
+near.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack('ll', 600, 0))
+poll.register(0, select.EPOLLIN); wanted = struct.pack('Q120x', 1 << signal.SIGUSR2 - 1); print()";
+    for (call, ending, expected) in [
+        ("epoll_wait(poll.fileno(), buffer, 1, -1)", None, "1 0"),
+        ("epoll_wait(poll.fileno(), buffer, 1, 600000)", None, "1 0"),
+        ("sigwaitinfo(wanted, None)", Some(Signal::USR2), "12 0"),
+        ("sigwaitinfo(wanted, None)", Some(Signal::USR1), "-1 4"),
+        (
+            "recv(near.fileno(), buffer, 1, 0)",
+            Some(Signal::USR1),
+            "-1 4",
+        ),
+    ] {
+        let program =
+            format!("{prelude}\nctypes.set_errno(0); print(c.{call}, ctypes.get_errno()); input()");
+        let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(&program);
+        assert!(report().contains(r#""error":null"#));
+        await_sleep(&server);
+        kill_process(Pid::from_child(&server), Signal::WINCH).unwrap();
+        await_sleep(&server);
+        if let Some(signal) = ending {
+            kill_process(Pid::from_child(&server), signal).unwrap();
+        }
+        server.stdin.take().unwrap().write_all(b"\n").unwrap();
+        assert_eq!(line(), expected, "{call}");
+        assert!(tracer.wait().unwrap().success() && server.wait().unwrap().success());
+    }
+}
+
+#[test]
+fn a_blocked_send_is_not_cut_short() {
+    let program = "near, far = socket.socketpair()
+if not os.fork(): input(); far.recv(4 << 20, socket.MSG_WAITALL); os._exit(0)
+print(); print(near.send(bytes(4 << 20))); near.close(); os.wait()";
+    let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(program);
+    let report = report();
+    server.stdin.take().unwrap().write_all(b"\n").unwrap();
+    assert_eq!(line(), (4 << 20).to_string());
+    assert!(report.contains("blocked in a send"), "{report}");
+    assert!(tracer.wait().unwrap().success() && server.wait().unwrap().success());
+}

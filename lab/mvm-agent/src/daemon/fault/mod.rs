@@ -13,6 +13,7 @@ mod server;
 mod signal;
 mod threads;
 pub(super) mod trace;
+mod waits;
 
 use std::io::{self, Write};
 

@@ -9,8 +9,8 @@ use super::FaultInjector;
 use crate::faults::PlannedFault;
 
 impl FaultInjector<'_> {
-    /// Returns the processes that `fault` ends on a machine, if they may be traced. Attaching
-    /// interrupts their system calls as `stop` does, so it spares the same services.
+    /// Returns the processes that `fault` ends on a machine, if they may be traced. Tracing
+    /// holds their threads as `stop` does, so it spares the same services.
     pub(crate) fn traceable(&self, fault: &PlannedFault, machine: &str) -> Option<String> {
         let (section, services) = (&self.spec.faults, self.services(machine));
         let server = services.get(fault.service.as_deref())?;

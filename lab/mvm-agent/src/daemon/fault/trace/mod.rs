@@ -17,6 +17,7 @@ use self::calls::Call;
 pub(in crate::daemon) use self::scope::mark_start;
 use self::scope::{Role, Scope};
 use super::process::{Status, status_field};
+use super::waits;
 use crate::daemon::sys::{self, CallStop, Resume};
 use crate::trace::{FilePoint, TraceOrder, TraceReport};
 
@@ -25,6 +26,7 @@ const POINTS_BYTES_MAX: usize = 48 << 10;
 /// The JSON around the file of a point.
 const POINT_BYTES: usize = 40;
 const CALL_STOP: i32 = libc::SIGTRAP | 0x80;
+const INTERRUPT_STOP: i32 = libc::SIGTRAP | libc::PTRACE_EVENT_STOP << 8;
 
 #[derive(Default)]
 struct Count {
@@ -170,6 +172,10 @@ fn pass_on(thread: i32, stop: i32, scope: &Scope, roles: &mut BTreeMap<i32, Role
         sys::consume_event(thread, libc::WSTOPPED);
         roles.remove(&thread);
     }
+    // Only a traced thread wakes for a signal that it ignores.
+    if stop == INTERRUPT_STOP || event == 0 && !is_caught(thread, signal) {
+        waits::continue_call(thread);
+    }
     let how = match roles.entry(thread).or_insert_with(|| scope.role_of(thread)) {
         Role::Unrelated => Resume::Detach,
         _ if event == libc::PTRACE_EVENT_STOP && signal != libc::SIGTRAP => Resume::StayStopped,
@@ -183,7 +189,10 @@ fn pass_on(thread: i32, stop: i32, scope: &Scope, roles: &mut BTreeMap<i32, Role
 
 fn is_fatal_trap(thread: i32, signal: i32) -> bool {
     use libc::{SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTRAP};
-    matches!(signal, SIGBUS | SIGFPE | SIGILL | SIGSEGV | SIGTRAP)
-        && u64::from_str_radix(&status_field(thread, "SigCgt:"), 16)
-            .is_ok_and(|caught| caught >> (signal - 1) & 1 == 0)
+    matches!(signal, SIGBUS | SIGFPE | SIGILL | SIGSEGV | SIGTRAP) && !is_caught(thread, signal)
+}
+
+fn is_caught(thread: i32, signal: i32) -> bool {
+    let caught = u64::from_str_radix(&status_field(thread, "SigCgt:"), 16);
+    caught.unwrap_or(u64::MAX) >> (signal - 1) & 1 == 1
 }

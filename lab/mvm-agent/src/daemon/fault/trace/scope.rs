@@ -10,7 +10,8 @@ use std::{fs, io};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::daemon::fault::process::{self, Status, status_field, text};
-use crate::daemon::{fault::select, sys};
+use crate::daemon::fault::{select, waits};
+use crate::daemon::sys;
 use crate::trace::{TraceFrom, TraceOrder};
 
 const START_MARK: &str = "mvm-start-";
@@ -34,32 +35,38 @@ pub(super) enum Scope {
 }
 
 impl Scope {
+    /// Disturbs no thread unless it succeeds.
     pub(super) fn attach(order: &TraceOrder) -> io::Result<Scope> {
-        let selector = &order.selector;
-        match (order.from, &order.service) {
+        let (selector, mut threads) = (&order.selector, Vec::new());
+        let scope = match (order.from, &order.service) {
             (TraceFrom::Now, _) => {
                 let all = process::list()?;
                 let selected = select::select(selector, &all).into_iter();
-                match seize_families(selected.map(|it| it.status.id.pid).collect())? {
-                    0 => Err(select::none_found(selector, &all)),
-                    _ => Ok(Scope::Running),
+                threads = seize_families(selected.map(|it| it.status.id.pid).collect())?;
+                if threads.is_empty() {
+                    return Err(select::none_found(selector, &all));
                 }
+                waits::await_sends(&threads)?;
+                Scope::Running
             }
             (TraceFrom::NextStart, Some(service)) => {
-                seize(parent_id().cast_signed())?;
+                threads.extend(seize(parent_id().cast_signed())?);
                 let leader = selector
                     .services
                     .get(service)
                     .and_then(|it| Status::of(*it));
                 if let Some(supervisor) = leader.filter(Status::is_supervisor) {
-                    seize(supervisor.id.pid)?;
+                    threads.extend(seize(supervisor.id.pid)?);
                 }
-                Ok(Scope::NextService(service.clone()))
+                Scope::NextService(service.clone())
             }
             (TraceFrom::NextStart, None) => {
-                seize(1).map(|_| Scope::NextUnit(select::unit_names(selector)))
+                threads.extend(seize(1)?);
+                Scope::NextUnit(select::unit_names(selector))
             }
-        }
+        };
+        threads.into_iter().for_each(sys::interrupt);
+        Ok(scope)
     }
 
     pub(super) fn role_of(&self, thread: i32) -> Role {
@@ -93,30 +100,30 @@ impl Scope {
     }
 }
 
-/// Attaches to all threads of these processes and their descendants, and returns their number.
-fn seize_families(mut pids: Vec<i32>) -> io::Result<usize> {
-    let (mut seen, mut count) = (BTreeSet::new(), 0);
+/// Attaches to all threads of these processes and their descendants, and returns them.
+fn seize_families(mut pids: Vec<i32>) -> io::Result<Vec<i32>> {
+    let (mut seen, mut threads) = (BTreeSet::new(), Vec::new());
     while let Some(pid) = pids.pop() {
         let new = Vec::from_iter(process::thread_ids(pid).filter(|id| seen.insert(*id)));
         // They may start further threads until they are attached.
         pids.extend(new.first().map(|_| pid));
         for thread in new {
-            count += usize::from(seize(thread)?);
+            threads.extend(seize(thread)?);
             let children = text(format!("/proc/{pid}/task/{thread}/children"));
             pids.extend(children.split(' ').flat_map(str::parse::<i32>));
         }
     }
-    Ok(count)
+    Ok(threads)
 }
 
-/// Returns false for a thread that is ending, or that the kernel has attached for us.
-fn seize(thread: i32) -> io::Result<bool> {
-    let Err(error) = sys::interrupt(thread, sys::FOLLOW) else {
-        return Ok(true);
+/// Returns `None` for a thread that is ending, or that the kernel has attached for us.
+fn seize(thread: i32) -> io::Result<Option<i32>> {
+    let Err(error) = sys::seize(thread, sys::FOLLOW) else {
+        return Ok(Some(thread));
     };
     let why = match status_field(thread, "TracerPid:").parse().unwrap_or(0) {
-        _ if Status::of(thread).is_none_or(|it| it.is_ending()) => return Ok(false),
-        tracer if tracer == std::process::id() => return Ok(false),
+        _ if Status::of(thread).is_none_or(|it| it.is_ending()) => return Ok(None),
+        tracer if tracer == std::process::id() => return Ok(None),
         0 => error.to_string(),
         _ => "it is already traced".to_owned(),
     };
