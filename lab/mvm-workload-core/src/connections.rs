@@ -35,6 +35,9 @@ const HURRIED_PAUSE: u32 = 3;
 const HURRIED_SAMPLES: u32 = 400;
 /// The hurry lasts for so many samples after a new connection.
 const HURRY: u32 = 50;
+/// A watch with fewer samples takes the rest in a hurry when it is to end, for at most this time. A
+/// violation may end the faults after a few operations.
+const SAMPLES_MIN: (u32, Duration) = (400, Duration::from_secs(5));
 /// The kernel lists a closed connection for a minute.
 const CLOSED_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -64,8 +67,10 @@ pub(crate) struct Usage {
     /// Their exchanges with machines, without a proxy. Few of brief connections are among them.
     pub(crate) direct: u64,
     /// Whether any process was seen to reach a machine. If not, each server may be a proxy: samples
-    /// miss the processes of other users, and most brief connections.
+    /// miss the proxies of other users, and most brief connections.
     pub(crate) has_seen_machine: bool,
+    /// Whether they use a port that a script has forwarded, which is neither counted nor cut.
+    pub(crate) uses_forward: bool,
     pub(crate) others: Vec<OtherServer>,
     /// The servers that proxies use besides the machines.
     pub(crate) backends: Vec<OtherServer>,
@@ -76,14 +81,16 @@ pub(crate) struct Usage {
 pub(crate) struct OtherServer {
     pub(crate) address: SocketAddr,
     pub(crate) exchanges: u64,
-    /// Whether the clients keep making brief connections to it, which may be too many to count.
-    pub(crate) is_reopened: bool,
+    /// Whether it may have any number of exchanges: the clients keep making brief connections to
+    /// it, or the kernel shows no counters.
+    pub(crate) is_uncounted: bool,
     /// Whether a client has started it, or it was seen to reach a machine.
     pub(crate) is_proxy: bool,
 }
 
 /// A thread that takes samples until this is dropped.
 pub(crate) struct ConnectionWatch {
+    /// A message asks for the missing samples first.
     stop: Sender<()>,
     thread: JoinHandle<io::Result<Usage>>,
 }
@@ -100,9 +107,10 @@ impl ConnectionWatch {
         Ok(ConnectionWatch { stop, thread })
     }
 
-    /// Blocks for the last sample.
+    /// Blocks for the last samples.
     pub(crate) fn finish(self) -> io::Result<Usage> {
-        drop(self.stop);
+        // The thread may have failed.
+        let _ = self.stop.send(());
         let panicked = |_| io::Error::other("the thread has panicked");
         self.thread.join().map_err(panicked)?
     }
@@ -111,8 +119,10 @@ impl ConnectionWatch {
 fn watch(mut servers: Servers, clients: &ClientPids, stopped: &Receiver<()>) -> io::Result<Usage> {
     let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     let (mut closed_due, mut hurry, mut hurried) = (Instant::now(), HURRY, 0);
-    let (mut is_last, mut has_sampled) = (false, false);
+    let (mut samples, mut ending) = (0, None::<Instant>);
     loop {
+        let is_last =
+            ending.is_some_and(|since| samples >= SAMPLES_MIN.0 || since.elapsed() > SAMPLES_MIN.1);
         if is_last || Instant::now() >= closed_due {
             // The next list makes up for one that fails.
             let _ = servers.count_closed();
@@ -121,19 +131,24 @@ fn watch(mut servers: Servers, clients: &ClientPids, stopped: &Receiver<()>) -> 
         let (began, pids) = (cpu_time(), clients.0.lock().iter().copied().collect());
         match servers.sample(pids) {
             Ok(true) => hurry = HURRY,
-            Err(error) if !has_sampled => return Err(error),
+            Err(error) if samples == 0 => return Err(error),
             Ok(false) | Err(_) => {}
         }
-        has_sampled = true;
+        samples += 1;
         if is_last {
             return Ok(servers.usage());
         }
         let mut factor = PAUSE;
-        if hurry > 0 && hurried < HURRIED_SAMPLES {
+        if ending.is_some() {
+            factor = 1;
+        } else if hurry > 0 && hurried < HURRIED_SAMPLES {
             (factor, hurry, hurried) = (HURRIED_PAUSE, hurry - 1, hurried + 1);
         }
         let pause = (cpu_time() - began) * factor;
-        is_last =
-            stopped.recv_timeout(pause.min(CLOSED_INTERVAL)) != Err(RecvTimeoutError::Timeout);
+        match stopped.recv_timeout(pause.min(CLOSED_INTERVAL)) {
+            Ok(()) => ending = Some(Instant::now()),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return Ok(Usage::default()),
+        }
     }
 }

@@ -75,7 +75,7 @@ pub use mvm_agent::fault::ThreadPauses;
 pub use mvm_agent::trace::{FileCall, FilePoint, TraceFrom, TraceReport, TraceTarget};
 
 pub use self::{
-    client_port::{ClientCut, ClientPort, Lost, PortState},
+    client_port::{ClientCut, ClientPort, Lost, PortCounter, PortState},
     container::MachineContainer,
     crash_reports::CrashReport,
     error::{ContainerError, MachineError, is_refused_fault, is_refused_start},

@@ -22,6 +22,8 @@ const SAMPLES_PER_BRIEF_MAX: u64 = 10;
 /// samples have had so many.
 const CLOSINGS_PER_BRIEF_MAX: u64 = 200;
 const BRIEF_FOR_CLOSINGS: u64 = 3;
+/// Stands for all clients whose processes are not ours to see. No process has this id.
+const CONTAINED: u32 = 0;
 /// A server with so many addresses upstream gets no further remote ones.
 const UPSTREAM_MAX: usize = 64;
 
@@ -34,6 +36,10 @@ pub(super) struct Servers {
     /// The clients of the last sample, and their connections by cookie.
     previous_clients: Vec<u32>,
     connections: BTreeMap<u64, Connection>,
+    /// Whether a process of a client was seen with a connection. Until then, the clients are taken
+    /// to work elsewhere, as in containers, under these owners of connections to the machines.
+    are_clients_visible: bool,
+    owners: BTreeSet<(u32, u64)>,
     /// The exchanges of the connections that servers had made, by cookie.
     onward: BTreeMap<u64, u32>,
     /// The number of samples, summed over the clients.
@@ -56,6 +62,8 @@ struct Server {
     as_backend: u64,
     /// The number of the clients' connections that only one sample has.
     brief: u64,
+    /// Whether a client had a connection without counters.
+    lacks_counters: bool,
     /// Its socket and its processes, if it runs on the host.
     inode: u32,
     pids: Vec<u32>,
@@ -87,6 +95,14 @@ impl Servers {
 
     /// Takes a sample of the clients with these pids. Returns whether one has a new connection.
     pub(super) fn sample(&mut self, clients: Vec<u32>) -> io::Result<bool> {
+        self.sample_with(clients, sockets::open)
+    }
+
+    pub(super) fn sample_with(
+        &mut self,
+        mut clients: Vec<u32>,
+        list: impl FnOnce() -> io::Result<Vec<Socket>>,
+    ) -> io::Result<bool> {
         let local = self.servers.iter().filter(|it| !it.1.pids.is_empty());
         let (addresses, mut families): (Vec<SocketAddr>, Vec<Vec<u32>>) = local
             .map(|(address, server)| (*address, server.pids.clone()))
@@ -95,9 +111,21 @@ impl Servers {
         // A connection may last for less time than it takes to list the sockets.
         let held = || families.iter().map(|roots| sockets_of_families(roots));
         let before = Vec::from_iter(held());
-        let table = sockets::open()?;
+        let table = list()?;
         let mut held = Vec::from_iter(before.into_iter().zip(held()).map(|(a, b)| &a | &b));
-        let of_clients = held.split_off(addresses.len());
+        let mut of_clients = held.split_off(addresses.len());
+        if !self.are_clients_visible {
+            if of_clients.iter().all(|it| outgoing(&table, it).is_empty()) {
+                (clients, of_clients) = (vec![CONTAINED], vec![self.of_other_owners(&table)]);
+            } else if !self.owners.is_empty() {
+                // They were those of a proxy.
+                *self = Servers::new(mem::take(&mut self.machines));
+                self.are_clients_visible = true;
+                return Ok(true);
+            } else {
+                self.are_clients_visible = true;
+            }
+        }
         let made = |held: &[BTreeSet<u32>]| held.iter().map(|it| outgoing(&table, it)).collect();
 
         self.follow(addresses, made(&held));
@@ -109,6 +137,20 @@ impl Servers {
         Ok(has_new)
     }
 
+    /// Returns the sockets of all that have reached a machine from another user or cgroup than ours.
+    fn of_other_owners(&mut self, table: &[Socket]) -> BTreeSet<u32> {
+        let open = || table.iter().filter(|it| it.inode != 0);
+        let is_machine = |address| self.machines.contains(&address);
+        let listener = open().find(|it| it.peer.is_none() && is_machine(it.local));
+        if let Some(ours) = listener.and_then(|it| it.owner) {
+            let users = open().filter(|it| it.peer.is_some_and(is_machine));
+            let owners = users.filter_map(|it| it.owner);
+            self.owners.extend(owners.filter(|owner| *owner != ours));
+        }
+        let theirs = open().filter(|it| it.owner.is_some_and(|owner| self.owners.contains(&owner)));
+        theirs.map(|it| it.inode).collect()
+    }
+
     /// Takes the connections that the server at each address has made.
     fn follow(&mut self, addresses: Vec<SocketAddr>, made: Vec<Vec<(Socket, SocketAddr)>>) {
         let previous = mem::take(&mut self.onward);
@@ -118,13 +160,10 @@ impl Servers {
                 if upstream.len() < UPSTREAM_MAX || peer.ip().is_loopback() {
                     upstream.insert(peer);
                     let earlier = previous.get(&socket.cookie);
-                    let added = earlier.map_or(1, |it| socket.exchanges.saturating_sub(*it));
+                    let exchanges = socket.exchanges.unwrap_or(0);
+                    let added = earlier.map_or(1, |it| exchanges.saturating_sub(*it));
                     // A process may listen at several addresses.
-                    if self
-                        .onward
-                        .insert(socket.cookie, socket.exchanges)
-                        .is_none()
-                    {
+                    if self.onward.insert(socket.cookie, exchanges).is_none() {
                         self.servers.entry(peer).or_default().as_backend += u64::from(added);
                     }
                 }
@@ -140,8 +179,9 @@ impl Servers {
             for (socket, server) in made {
                 let earlier = previous.remove(&socket.cookie);
                 let is_new = earlier.is_none() && self.previous_clients.contains(&client);
+                let exchanges = socket.exchanges.unwrap_or(0);
                 let added = earlier.map_or(is_new.into(), |earlier| {
-                    socket.exchanges.saturating_sub(earlier.exchanges)
+                    exchanges.saturating_sub(earlier.exchanges)
                 });
                 // A client may have started a proxy.
                 if self.machines.contains(&server) && !self.onward.contains_key(&socket.cookie) {
@@ -149,10 +189,11 @@ impl Servers {
                 }
                 let used = self.servers.entry(server).or_default();
                 (used.is_used, used.exchanges) = (true, used.exchanges + u64::from(added));
+                used.lacks_counters |= socket.exchanges.is_none();
                 let connection = Connection {
                     client,
                     server,
-                    exchanges: socket.exchanges,
+                    exchanges,
                     is_new,
                 };
                 self.connections.insert(socket.cookie, connection);
@@ -229,8 +270,9 @@ impl Servers {
             OtherServer {
                 address,
                 exchanges: server.exchanges.max(closings),
-                is_reopened: server.brief >= BRIEF_MIN
-                    && server.brief * SAMPLES_PER_BRIEF_MAX >= self.samples,
+                is_uncounted: server.lacks_counters
+                    || server.brief >= BRIEF_MIN
+                        && server.brief * SAMPLES_PER_BRIEF_MAX >= self.samples,
                 is_proxy: server.is_own || reaches_lab(address),
             }
         };
@@ -245,12 +287,13 @@ impl Servers {
         let backends = backends.map(|address| OtherServer {
             address,
             exchanges: self.servers[&address].as_backend.max(closings(address)),
-            is_reopened: false,
+            is_uncounted: false,
             is_proxy: false,
         });
         Usage {
             direct: self.direct,
             has_seen_machine: self.servers.keys().any(|it| self.machines.contains(it)),
+            uses_forward: self.servers.values().any(|it| it.is_used && it.is_lab()),
             backends: backends.collect(),
             others,
         }

@@ -1,15 +1,17 @@
 //! Lists the TCP sockets of the host, as `ss` does.
 //!
-//! `/proc/net/tcp` lacks the counters. The messages are built here, as sock_diag(7) and
+//! `/proc/net/tcp` lacks the counters, and serves only a kernel without `sock_diag`. The messages are built here, as sock_diag(7) and
 //! `linux/inet_diag.h` describe them, because the crates for netlink take long to build.
 
 use std::{
+    fs,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     io,
     net::{IpAddr, SocketAddr},
 };
 
 use rustix::{
-    io::retry_on_intr,
+    io::{Errno, retry_on_intr},
     net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink},
 };
 
@@ -22,6 +24,7 @@ const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
 const INET_DIAG_INFO: u16 = 2;
+const INET_DIAG_CGROUP_ID: u16 = 21;
 const TCP_SYN_SENT: u8 = 2;
 const TCP_TIME_WAIT: u8 = 6;
 const TCP_LISTEN: u8 = 10;
@@ -48,7 +51,9 @@ pub(super) struct Socket {
     /// `None` if it listens.
     pub(super) peer: Option<SocketAddr>,
     /// The number of segments with data, in the direction that had fewer.
-    pub(super) exchanges: u32,
+    pub(super) exchanges: Option<u32>,
+    /// The user and the cgroup that have made it. They set a container apart from the host.
+    pub(super) owner: Option<(u32, u64)>,
 }
 
 impl Socket {
@@ -70,6 +75,43 @@ pub(super) fn closed() -> io::Result<Vec<Socket>> {
 }
 
 fn list(states: u32) -> io::Result<Vec<Socket>> {
+    ask_kernel(states).or_else(|error| match Errno::from_io_error(&error) {
+        // These pass, and the two lists have different cookies.
+        Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM) => Err(error),
+        _ => read_tables(states),
+    })
+}
+
+fn read_tables(states: u32) -> io::Result<Vec<Socket>> {
+    let tables = fs::read_to_string("/proc/net/tcp")?
+        + &fs::read_to_string("/proc/net/tcp6").unwrap_or_default();
+    // An address is words of 32 bits in the host's byte order, and a port.
+    let address = |text: &str| {
+        let (ip, port) = text.split_once(':')?;
+        let word = |at| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok();
+        let bytes = Vec::from_iter((0..).step_by(8).map_while(word).flat_map(u32::to_ne_bytes));
+        let ip = field::<16>(&bytes, 0).map(IpAddr::from);
+        let ip = ip.or(field::<4>(&bytes, 0).map(IpAddr::from))?;
+        let port = u16::from_str_radix(port, 16).ok()?;
+        Some(SocketAddr::new(ip.to_canonical(), port))
+    };
+    let socket = |line: &str| {
+        let fields = Vec::from_iter(line.split_whitespace());
+        let [_, local, peer, state, _, _, _, _, _, inode] = *fields.first_chunk()?;
+        let state = u8::from_str_radix(state, 16).ok()?;
+        (states >> state & 1 == 1).then_some(Socket {
+            cookie: BuildHasherDefault::<DefaultHasher>::new().hash_one((local, peer, inode)),
+            inode: inode.parse().ok()?,
+            local: address(local)?,
+            peer: address(peer).filter(|_| state != TCP_LISTEN),
+            exchanges: None,
+            owner: None,
+        })
+    };
+    Ok(tables.lines().filter_map(socket).collect())
+}
+
+fn ask_kernel(states: u32) -> io::Result<Vec<Socket>> {
     let kernel = net::socket_with(
         AddressFamily::NETLINK,
         SocketType::RAW,
@@ -136,23 +178,27 @@ fn parse(body: &[u8]) -> Option<Socket> {
         };
         Some(SocketAddr::new(ip, u16::from_be_bytes(field(body, port)?)))
     };
+    let attributes = body.get(SOCKET_BYTES..)?;
+    let segments = |at| field(attribute(attributes, INET_DIAG_INFO)?, at).map(u32::from_ne_bytes);
+    let cgroup = attribute(attributes, INET_DIAG_CGROUP_ID).and_then(|it| field(it, 0));
+    let user = u32::from_ne_bytes(field(body, 64)?);
     Some(Socket {
         cookie: u64::from_ne_bytes(field(body, 44)?),
         inode: u32::from_ne_bytes(field(body, 68)?),
         local: address(4, 8)?,
         peer: address(6, 24).filter(|_| state != TCP_LISTEN),
-        exchanges: exchanges(body.get(SOCKET_BYTES..)?).unwrap_or(0),
+        exchanges: segments(SEGMENTS_AT).min(segments(SEGMENTS_AT + 4)),
+        owner: Some((user, cgroup.map_or(0, u64::from_ne_bytes))),
     })
 }
 
-fn exchanges(mut attributes: &[u8]) -> Option<u32> {
+fn attribute(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
     loop {
         let length = u16::from_ne_bytes(field(attributes, 0)?);
         let kind = u16::from_ne_bytes(field(attributes, 2)?);
         let value = take(&mut attributes, length.into())?.get(4..)?;
-        if kind == INET_DIAG_INFO {
-            let segments = |at| field(value, at).map(u32::from_ne_bytes);
-            return Some(segments(SEGMENTS_AT)?.min(segments(SEGMENTS_AT + 4)?));
+        if kind == wanted {
+            return Some(value);
         }
     }
 }
@@ -163,4 +209,27 @@ fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
 
 fn malformed() -> io::Error {
     io::Error::other("the kernel's reply is not a list of sockets")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn the_tables_in_proc_have_the_same_sockets() {
+        let listeners = ["127.0.0.1:0", "[::1]:0", "[::ffff:127.0.0.1]:0"].map(TcpListener::bind);
+        for listener in listeners.into_iter().flatten() {
+            let address = listener.local_addr().unwrap();
+            let _ends = (TcpStream::connect(address).unwrap(), listener.accept());
+            let [asked, read] = [ask_kernel, read_tables].map(|list| {
+                let ends = |it: &Socket| [Some(it.local), it.peer].into_iter().flatten();
+                let own = list(OPEN_STATES).unwrap().into_iter();
+                let own = own.filter(|it| ends(it).any(|end| end.port() == address.port()));
+                std::collections::BTreeSet::from_iter(own.map(|it| (it.inode, it.local, it.peer)))
+            });
+            assert!(asked.len() >= 3 && asked == read, "{asked:?} {read:?}");
+        }
+    }
 }

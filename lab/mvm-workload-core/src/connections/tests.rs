@@ -10,7 +10,7 @@ use std::{
 
 use mvm_machine_core::process::{Child, Keeper};
 
-use super::{OtherServer, Usage, servers::Servers};
+use super::{OtherServer, Usage, servers::Servers, sockets};
 
 const PRELUDE: &str = r#"
 import os, socket, struct, threading, time
@@ -218,4 +218,46 @@ fn a_server_that_a_client_starts_may_be_a_proxy_for_a_machine_that_is_down() {
         usage.direct > 0 && usage.others.iter().any(|it| it.is_proxy)
     });
     assert!(usage.others.len() == 1 && usage.has_seen_machine);
+}
+
+#[test]
+fn a_client_in_a_container_is_known_by_the_owner_of_its_sockets() {
+    let [machine, other] = [(); 2].map(|()| Server::start("serve()"));
+    let contained = Server::start(&format!(
+        "a, b = connect({}), connect({}); serve()",
+        machine.port, other.port
+    ));
+    // Only root can start a container, so the list says that these sockets are from one.
+    let inodes = super::processes::sockets_of_families(&[contained.process.pid()]);
+    let mut servers = Servers::new([machine.address()].into());
+    let mut others = |client: &Server| {
+        let mut table = sockets::open().unwrap();
+        assert!(table.iter().all(|it| it.owner.is_some()));
+        for socket in table.iter_mut().filter(|it| inodes.contains(&it.inode)) {
+            socket.owner = Some((u32::MAX, 1));
+        }
+        let clients = vec![client.process.pid()];
+        servers.sample_with(clients, || Ok(table)).unwrap();
+        Vec::from_iter(servers.usage().others.iter().map(|it| it.address))
+    };
+    assert_eq!(others(&Server::start("serve()")), [other.address()]);
+    // For a client that has connections of its own, the container may be a proxy.
+    let direct = Server::start(&format!("a = connect({}); serve()", machine.port));
+    assert_eq!(others(&direct), []);
+}
+
+#[test]
+fn without_counters_any_connection_may_be_busy() {
+    let [machine, other] = [(); 2].map(|()| Server::start("serve()"));
+    let client = Server::start(&format!("a = connect({}); serve()", other.port));
+    for has_counters in [true, false] {
+        let mut servers = Servers::new([machine.address()].into());
+        let mut table = sockets::open().unwrap();
+        for socket in &mut table {
+            socket.exchanges = socket.exchanges.filter(|_| has_counters);
+        }
+        let clients = vec![client.process.pid()];
+        servers.sample_with(clients, || Ok(table)).unwrap();
+        assert_eq!(servers.usage().others[0].is_uncounted, !has_counters);
+    }
 }

@@ -96,6 +96,14 @@ pub(crate) struct Model {
     pub(crate) custom: Option<(Arc<ModelFile>, CustomChecker)>,
 }
 
+impl Model {
+    /// Returns whether one request may serve many changes, by a block of ids, a quota or a lease.
+    pub(crate) const fn may_reserve(&self) -> bool {
+        use DataModel::{Custom, IncreasingIds, UniqueIds};
+        matches!(self.kind, Custom | IncreasingIds | UniqueIds)
+    }
+}
+
 /// A kind of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verb {

@@ -1,13 +1,13 @@
 //! The machines' ports as clients reach them, and whether they accept connections.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::AtomicU64},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::select_all;
 use mvm_clock::Watched;
-use mvm_lab_core::{machine::PortState, simulation::ClientMachine};
+use mvm_lab_core::{
+    machine::{PortCounter, PortState},
+    simulation::ClientMachine,
+};
 
 #[derive(Clone, Default)]
 pub(crate) struct Addresses {
@@ -18,7 +18,7 @@ pub(crate) struct Addresses {
     /// The machine behind each address on the host, whether it is a server or not.
     pub(crate) machines: BTreeMap<String, String>,
     /// The counter of each port.
-    pub(crate) transfers: Vec<Arc<AtomicU64>>,
+    pub(crate) counters: Vec<Arc<PortCounter>>,
     /// The machine in which the clients of a deterministic run have these addresses, instead of the
     /// host.
     pub(crate) valid_in: Option<Arc<ClientMachine>>,

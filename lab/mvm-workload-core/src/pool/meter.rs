@@ -3,20 +3,27 @@
 //! Both use the same ports, because `setup` may hand its addresses to a proxy for all clients. So
 //! they are separated by time: a transfer during a request of the lab is uncertain.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::{collections::HashSet, mem, sync::Arc};
+
+use mvm_check_core::operations::Value;
+use mvm_lab_core::machine::PortCounter;
 
 use super::ClientPool;
+use crate::generator::Invocation;
+
+/// With fewer distinct changes, their keys and values may fit into a few distinct transfers. Further
+/// ones than the second number are not counted.
+const DISTINCT_CHANGES: [usize; 2] = [50, 10_000];
 
 #[derive(Default)]
 pub(crate) struct Meter {
-    ports: Vec<Arc<AtomicU64>>,
+    ports: Vec<Arc<PortCounter>>,
     open_requests: usize,
     transfers: Transfers,
     /// The uncertain transfers when the last request of the lab had ended.
     settled: u64,
+    /// The acknowledged changes with a value.
+    changes: HashSet<String>,
 }
 
 /// The transfers between clients and machines so far, in both directions.
@@ -33,7 +40,7 @@ impl Transfers {
 }
 
 impl Meter {
-    pub(super) fn new(ports: Vec<Arc<AtomicU64>>) -> Meter {
+    pub(super) fn new(ports: Vec<Arc<PortCounter>>) -> Meter {
         Meter {
             ports,
             ..Meter::default()
@@ -42,13 +49,32 @@ impl Meter {
 
     pub(crate) fn read(&mut self) -> Transfers {
         let ports = self.ports.iter();
-        let total: u64 = ports.map(|port| port.load(Ordering::Relaxed)).sum();
+        let total: u64 = ports.map(|port| port.transfers()).sum();
         if self.open_requests == 0 {
             self.transfers.certain = total - self.transfers.uncertain;
         } else {
             self.transfers.uncertain = total - self.transfers.certain;
         }
         self.transfers
+    }
+
+    pub(super) fn add_change(&mut self, change: &Invocation) {
+        if self.changes.len() < DISTINCT_CHANGES[1] && change.value != Value::Nil {
+            self.changes.insert(change.line());
+        }
+    }
+
+    /// Returns whether the requests since the last call were too uniform to carry the changes of so
+    /// many clients. A proxy may join one change of each into a request.
+    pub(crate) fn take_uniformity(&mut self, clients: u16) -> bool {
+        let distinct = self.ports.iter().map(|port| port.take_distinct_requests());
+        let used = Vec::from_iter(distinct.filter(|count| *count > 0));
+        let capacity = used.len() * PortCounter::DISTINCT_MAX * usize::from(clients);
+        mem::take(&mut self.changes).len() >= capacity.max(DISTINCT_CHANGES[0])
+            && used
+                .iter()
+                .max()
+                .is_some_and(|most| *most < PortCounter::DISTINCT_MAX)
     }
 
     /// Returns a mark for [`Meter::is_quiet_since`].
@@ -98,16 +124,41 @@ mod tests {
 
     #[test]
     fn transfers_are_uncertain_while_any_request_of_the_lab_is_open() {
-        let ports = vec![Arc::<AtomicU64>::default(), Arc::default()];
+        let ports = vec![Arc::<PortCounter>::default(), Arc::default()];
         let mut meter = Meter::new(ports.clone());
         let [begin, end]: [fn(&mut Meter); 2] = [Meter::begin_request, Meter::end_request];
         let steps = [(begin, 1), (begin, 20), (end, 300), (end, 4000)];
         for (place, (step, transfers)) in steps.into_iter().enumerate() {
-            ports[place % 2].fetch_add(transfers, Ordering::Relaxed);
+            (0..transfers).for_each(|_| ports[place % 2].add(b"", true));
             step(&mut meter);
         }
-        ports[0].fetch_add(50_000, Ordering::Relaxed);
+        (0..50_000).for_each(|_| ports[0].add(b"", false));
         let found = meter.read();
         assert_eq!((found.certain, found.uncertain), (50_001, 4320));
+    }
+
+    #[test]
+    fn a_few_distinct_requests_cannot_carry_many_distinct_changes() {
+        use mvm_check_core::operations::Function;
+        let ports = Vec::from_iter((0..20).map(|_| Arc::<PortCounter>::default()));
+        let mut meter = Meter::new(ports.clone());
+        // Each case has 500 changes and requests, of which so many are distinct.
+        for (case, values, requests, used, clients, expected) in [
+            ("requests", 500, 500, 3, 6, false),
+            ("pings", 500, 2, 3, 6, true),
+            ("a few addends", 5, 5, 1, 1, false),
+            ("a digit at a time", 500, 10, 1, 1, false),
+            ("batches for many ports", 500, 5, 20, 6, false),
+        ] {
+            for number in 0..500 {
+                let value = Value::Int(number % values);
+                meter.add_change(&Invocation::new(Function::Add, None, value));
+                for port in &ports[..used] {
+                    port.add(&i64::to_le_bytes(number % requests), true);
+                    port.add(&number.to_le_bytes(), false);
+                }
+            }
+            assert_eq!(meter.take_uniformity(clients), expected, "{case}");
+        }
     }
 }

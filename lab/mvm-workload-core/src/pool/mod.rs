@@ -6,6 +6,7 @@ mod ambiguity;
 mod attempts;
 mod backlog;
 mod backoff;
+mod control;
 pub(crate) mod holders;
 mod launcher;
 mod meter;
@@ -21,7 +22,7 @@ mod tests;
 mod throttle;
 mod turns;
 
-use std::{convert::Infallible, fs::File, io, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, fs::File, io, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::{join_all, join4};
@@ -116,6 +117,8 @@ pub(crate) struct ClientPool<'s> {
     launcher: ClientLauncher<'s>,
     state: Mutex<PoolState>,
     pids: ClientPids,
+    /// The processes that have no open operation. They outlast [`ClientPool::run`].
+    idle: Mutex<BTreeMap<usize, ClientProcess>>,
     changed: Notify,
     /// Wakes the observer for an immediate poll.
     leader_wanted: Notify,
@@ -144,11 +147,12 @@ impl<'s> ClientPool<'s> {
                 io::Error::other(format!("could not create {HISTORY_FILE}: {why}"))
             })?;
         let mut state = PoolState::new(launcher.spec, seed, history, origin);
-        state.meter = Meter::new(launcher.addresses.transfers.clone());
+        state.meter = Meter::new(launcher.addresses.counters.clone());
         Ok(ClientPool {
             state: Mutex::new(state),
             launcher,
             pids: ClientPids::default(),
+            idle: Mutex::default(),
             changed: Notify::new(),
             leader_wanted: Notify::new(),
             rest_ended: Notify::new(),
@@ -170,13 +174,17 @@ impl<'s> ClientPool<'s> {
         .2
     }
 
-    /// Starts to watch the connections of a user's clients on the host. Other clients reach only
-    /// the machines.
+    /// Starts to watch the connections of the clients, if they run on the host.
     pub(crate) fn watch_connections(&self) -> Option<io::Result<ConnectionWatch>> {
-        let (addresses, plan) = (&self.launcher.addresses, &self.launcher.spec.client.client);
+        let addresses = &self.launcher.addresses;
         let machines = addresses.machines.keys().flat_map(|it| it.parse());
-        (matches!(plan, ClientPlan::Program(_)) && addresses.valid_in.is_none())
+        (addresses.valid_in.is_none())
             .then(|| ConnectionWatch::start(machines.collect(), self.pids.clone()))
+    }
+
+    /// Ends the processes that [`ClientPool::run`] has left.
+    pub(crate) fn end_clients(&self) {
+        self.idle.lock().clear();
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, PoolState> {
@@ -385,12 +393,16 @@ impl<'s> ClientPool<'s> {
     async fn client(&self, client: usize) -> Infallible {
         let mut backoff = Backoff::new(client);
         loop {
-            let mut program = self.open(client, &mut backoff).await;
+            let program = self.open(client, &mut backoff).await;
             let listed = program.pid().map(|pid| self.pids.list(pid));
+            self.idle.lock().insert(client, program);
             backoff.restarted();
             let pause = loop {
                 self.rest().await;
-                match self.operate(client, &mut program, &mut backoff).await {
+                let mut program = self.idle.lock().remove(&client).expect("it is idle");
+                let next = self.operate(client, &mut program, &mut backoff).await;
+                self.idle.lock().insert(client, program);
+                match next {
                     Next::Continue(pause) => sleep(paced(client, pause)).await,
                     Next::Retry(pause) => {
                         self.back_off(client, &backoff, paced(client, pause)).await
@@ -399,7 +411,7 @@ impl<'s> ClientPool<'s> {
                 }
             };
             // Its process ends before the next begins.
-            drop((listed, program));
+            drop((listed, self.idle.lock().remove(&client)));
             self.back_off(client, &backoff, pause).await;
         }
     }
@@ -465,7 +477,11 @@ impl<'s> ClientPool<'s> {
                 self.state().slots[client].attempts.fail(began, error);
             }
             match opened {
-                Ok(program) => return program,
+                Ok(program) => {
+                    let quickest = &mut self.state().quickest_start;
+                    *quickest = began.elapsed().min(*quickest);
+                    return program;
+                }
                 Err(failure) => self.change(|state| state.record_failure(client, failure)),
             }
             let is_under_fault = !self.state().disturbed.is_empty();

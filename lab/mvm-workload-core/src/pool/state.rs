@@ -72,7 +72,7 @@ pub(super) struct ClientSlot {
     /// Whether the system processed its last operation.
     is_in_session: bool,
     /// The start of its last operation that the system processed.
-    served: Option<Instant>,
+    pub(super) served: Option<Instant>,
     /// The operations that it does not support. Clients of other machines may.
     unsupported: Vec<Verb>,
     /// Whether it was seen to use another machine than its own.
@@ -93,7 +93,7 @@ pub(super) struct ClientSlot {
 }
 
 impl ClientSlot {
-    fn supports(&self, verb: impl Into<Verb>) -> bool {
+    pub(super) fn supports(&self, verb: impl Into<Verb>) -> bool {
         !self.unsupported.contains(&verb.into())
     }
 
@@ -143,6 +143,9 @@ pub(crate) struct PoolState {
     pub(crate) acknowledged_changes: u64,
     /// The same, except those that uncertain transfers may have served.
     pub(crate) metered_changes: u64,
+    /// The shortest times of an acknowledged change, and of a client's start.
+    pub(super) quickest_change: Duration,
+    pub(super) quickest_start: Duration,
     has_one_server: bool,
     ambiguities: Ambiguities,
     /// The number of open operations, ordinary and final.
@@ -246,6 +249,8 @@ impl PoolState {
             meter: Meter::default(),
             acknowledged_changes: 0,
             metered_changes: 0,
+            quickest_change: super::OPERATION_TIMEOUT,
+            quickest_start: super::launcher::OPEN_TIMEOUT,
             has_one_server: machines == 1,
             ambiguities: Ambiguities::default(),
             open: [0, 0],
@@ -484,6 +489,8 @@ impl PoolState {
             let last = self.changes.entry(server).or_insert(*began);
             *last = (*last).max(*began);
             self.acknowledged_changes += 1;
+            self.quickest_change = self.quickest_change.min(began.elapsed());
+            self.meter.add_change(invocation);
             self.metered_changes += u64::from(self.meter.is_quiet_since(open.meter_mark));
         }
         self.coverage

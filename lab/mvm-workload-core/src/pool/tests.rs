@@ -318,7 +318,7 @@ fn a_change_is_not_metered_beside_a_request_of_the_lab_that_has_transfers() {
         ("((.)[])", 0),
     ] {
         let (mut state, mut open) = (working("unique-ids"), None);
-        let port = std::sync::Arc::<std::sync::atomic::AtomicU64>::default();
+        let port = std::sync::Arc::<mvm_lab_core::machine::PortCounter>::default();
         state.meter = Meter::new(vec![port.clone()]);
         for event in events.chars() {
             match event {
@@ -326,7 +326,7 @@ fn a_change_is_not_metered_beside_a_request_of_the_lab_that_has_transfers() {
                 ')' => state.meter.end_request(),
                 '[' => open = state.invoke(0),
                 ']' => state.complete(0, &open.take().unwrap(), &Answer::ok(json!(1))),
-                _ => _ = port.fetch_add(1, std::sync::atomic::Ordering::Relaxed),
+                _ => port.add(b"", true),
             }
         }
         assert_eq!(state.metered_changes, expected, "{events}");

@@ -246,7 +246,7 @@ fn open_ports(
                     state,
                 });
             }
-            addresses.transfers.push(opened.transfers());
+            addresses.counters.push(opened.counter());
             ports.push(opened);
         }
     }

@@ -1,4 +1,4 @@
-//! Notices clients whose operations bypass the machines, and so all faults.
+//! The rules by which the traffic of clients shows a [bypass](super::bypass), and its messages.
 //!
 //! A connection shows too little: a driver may ask a machine for the cluster's members, and then
 //! use a server on the host. So do bytes, of which a heartbeat has hundreds. But a client must wait
@@ -8,9 +8,10 @@
 //! Heartbeats or redirects may add enough transfers. So changes are also compared with the
 //! exchanges that clients have with other servers.
 
-use std::net::SocketAddr;
+use std::{io, net::SocketAddr};
 
 use mvm_check_core::checkers::DataModel;
+use mvm_text::quoted;
 use mvm_verdict::{Code, Evidence};
 
 use crate::{
@@ -88,7 +89,7 @@ impl Exchange {
             others.extend(&usage.backends);
         }
         let are_used = exchanges(&others) >= enough;
-        busiest(others.iter().filter(|it| are_used || it.is_reopened))
+        busiest(others.iter().filter(|it| are_used || it.is_uncounted))
     }
 }
 
@@ -122,6 +123,30 @@ pub(super) fn possible_cause(address: SocketAddr) -> String {
         "a client or its proxy was connected to {address}, which is not a machine; if it sends \
          operations there, that may be the cause"
     )
+}
+
+/// Returns the evidence of an operation that has succeeded during a cut, with the [`suspect`].
+pub(super) fn despite_cut(operation: &str, suspect: Option<SocketAddr>) -> Evidence {
+    let suspect = suspect.map_or_default(|address| format!("; {}", possible_cause(address)));
+    nothing_tested(format!(
+        "{} succeeded while the clients were cut off from all machines, so no fault reaches its \
+         data; a client must use the addresses that it gets in \"open\", and wait for replies{suspect}",
+        quoted(operation)
+    ))
+}
+
+/// Returns the evidence of requests that cannot have carried the changes.
+pub(super) fn uniform() -> Evidence {
+    nothing_tested(
+        "the machines kept getting the same few requests, which cannot have carried the clients' \
+         values; a client must send each operation to the addresses that it gets in \"open\"",
+    )
+}
+
+pub(super) fn unwatched(error: &io::Error) -> Evidence {
+    nothing_tested(format!(
+        "could not check that the clients use only the machines: {error}"
+    ))
 }
 
 /// Returns the evidence of operations without enough transfers.
@@ -163,7 +188,7 @@ mod tests {
         let server = |exchanges| OtherServer {
             address: ([127, 0, 0, 1], 6379).into(),
             exchanges,
-            is_reopened: false,
+            is_uncounted: false,
             is_proxy: false,
         };
         let with = |exchanges, change: fn(&mut OtherServer)| {
@@ -173,7 +198,7 @@ mod tests {
         };
         let proxy = |exchanges| with(exchanges, |it| it.is_proxy = true);
         let backend = |exchanges| with(exchanges, |it| it.address.set_port(1));
-        let reopened = with(3, |it| it.is_reopened = true);
+        let reopened = with(3, |it| it.is_uncounted = true);
         // The clients have 2,000 changes. The numbers are the exchanges with machines: all, and
         // those without a proxy. The last says how many models, from ids on, are unknown.
         for (case, (all, direct), others, expected) in [
@@ -214,6 +239,7 @@ mod tests {
                 has_seen_machine: true,
                 others,
                 backends,
+                uses_forward: false,
             };
             let models = [DataModel::UniqueIds, DataModel::Custom, DataModel::Register];
             let found = models.map(|model| {
@@ -237,7 +263,7 @@ mod tests {
             let server = OtherServer {
                 address,
                 exchanges: 4000,
-                is_reopened: false,
+                is_uncounted: false,
                 is_proxy,
             };
             let usage = Usage {
@@ -255,7 +281,7 @@ mod tests {
         let server = |port, exchanges, is_proxy| OtherServer {
             address: ([127, 0, 0, 1], port).into(),
             exchanges,
-            is_reopened: false,
+            is_uncounted: false,
             is_proxy,
         };
         let usage = Usage {

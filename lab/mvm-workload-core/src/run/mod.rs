@@ -2,6 +2,7 @@
 //! test commands, and `pipeline` has all later steps.
 
 mod activity;
+mod bypass;
 mod check;
 mod cluster;
 mod drivers;

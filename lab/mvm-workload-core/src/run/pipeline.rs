@@ -56,6 +56,11 @@ pub(super) trait Driver: Sync {
         so_far: &'s Outcome,
     ) -> BoxFuture<'s, Outcome>;
 
+    /// Checks and ends what [`Driver::work`] has left running.
+    fn end_work(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Returns whether [`Driver::finish`] may have stopped services on purpose.
     fn may_stop_services(&self) -> bool;
 
@@ -123,6 +128,7 @@ impl Pipeline<'_> {
             never = operator.run() => match never {},
         };
         self.is_complete &= members.is_some();
+        driver.end_work().await;
         // A script may continue after a violation.
         self.report(machines.heal().await.map_err(errors::of_faults));
         if watch::has_traced_harm(self.run) {

@@ -20,8 +20,8 @@ sys.stdin.read()
 #[test]
 fn a_client_whose_operations_bypass_the_machines_does_not_pass() {
     let test = Test::new(TOPOLOGY, "pass");
-    let words = "without traffic to the machines";
-    test.expect("test .", 0, words);
+    test.expect("test .", 0, "without traffic to the machines");
+    let words = "a client must use the addresses that it gets";
     fs::write(test.0.path().join("topology.toml"), TOPOLOGY).unwrap();
     test.expect("test . --for 1s --jobs 1", 3, words);
 
@@ -36,7 +36,7 @@ fn a_client_whose_operations_bypass_the_machines_does_not_pass() {
     test.write("client.py", &client.replace("BUG", "pass"));
     test.expect("test .", 3, words);
     let request =
-        "server.request('GET', '/', headers={'P': 'x' * 2000}); server.getresponse().read()";
+        "server.request('GET', '/', headers={'P': f'{count:2000}'}); server.getresponse().read()";
     let heartbeat = format!("if count % 50 == 0: {request}");
     test.write("client.py", &client.replace("BUG", &heartbeat));
     test.expect("test . --time 5s", 3, words);
@@ -65,7 +65,7 @@ fn a_client_that_goes_on_to_a_server_on_the_host_does_not_pass() {
         import http.client
         def get(address):
             server = http.client.HTTPConnection(address)
-            server.request("GET", "/")
+            server.request("GET", f"/?{count}")
             server.getresponse().read()
         machine, kept = value["address"], None
     elif f == "leader":"#;
@@ -87,12 +87,59 @@ fn a_client_that_goes_on_to_a_server_on_the_host_does_not_pass() {
     let loss = loss.replace("OTHER", &format!("{other:?}"));
     let remark = format!("connected to {other}");
     run(TOPOLOGY, &loss, 1, &remark);
-    // That run is so short that samples may miss all connections to the machine. This one has none.
+    // These histories are not the machines', so their anomalies do not count.
     test.write("client.py", &client.replace("BUG", &loss));
-    test.expect("test . --time 5s", 1, &remark);
-    let busy = format!("get(machine); {redirect}; values.clear()");
-    test.write("client.py", &client.replace("BUG", &busy));
-    let said = test.expect("test . --time 5s --keep-going", 1, &remark);
-    assert!(said.contains(&rule), "{said}");
+    let said = test.expect("test . --time 5s", 3, &remark);
+    assert!(said.contains("cut off from all machines"), "{said}");
+    // The violation ends the faults after a few brief connections.
+    run(TOPOLOGY, &format!("{redirect}; values.clear()"), 3, &rule);
     assert!(server.wait().unwrap().success());
+}
+
+#[test]
+fn a_client_that_talks_to_the_machines_must_also_depend_on_them() {
+    let opening = r#"
+    if f == "open":
+        import itertools, socket, threading, uuid
+        host, port = value["address"].split(":")
+        def connect():
+            server = socket.create_connection((host, port)).makefile("rwb", 0)
+            return lambda text: (server.write(f"{text}\n".encode()), server.readline())
+        def chat(ask):
+            for number in itertools.count(): ask(number)
+        ask = connect()
+        OPEN
+    elif f == "generate":
+        count += 1
+        answer["value"] = uuid.uuid4().int >> 70
+        BUG
+    elif f == "leader":"#;
+    let client = CLIENT.replace("\n    if f == \"leader\":", opening);
+    let echo = TOPOLOGY.replace(
+        r#""httpd", "-f""#,
+        r#""nc", "-ll", "-p", "80", "-e", "cat""#,
+    );
+    let chat = "threading.Thread(target=chat, args=[connect()], daemon=True).start()";
+    let (cut, test) = ("succeeded while the clients were cut", Test::new(&echo, ""));
+    let cache = "f == 'read' and key in values or ask(line.strip())";
+    for (kind, open, work, code, words) in [
+        ("register", chat, cache, 0, "passed"),
+        ("register", chat, "pass", 3, cut),
+        ("register", "pass", "ask('PING')", 3, "same few requests"),
+        ("register", "ask(0)", "f == 'read' or ask(count)", 3, cut),
+        (
+            "unique-ids",
+            "pass",
+            "count % 20 == 1 and ask(0)",
+            0,
+            "passed",
+        ),
+        ("unique-ids", chat, "pass", 3, cut),
+    ] {
+        let topology = echo.replace("register", kind);
+        fs::write(test.0.path().join("topology.toml"), topology).unwrap();
+        let client = client.replace("OPEN", open).replace("BUG", work);
+        test.write("client.py", &client);
+        test.expect("test . --time 3s", code, words);
+    }
 }

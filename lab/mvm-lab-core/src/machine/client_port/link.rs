@@ -3,14 +3,7 @@
 //! A stream never has a hole. Once it has lost a byte, nothing more passes in that direction, and
 //! the connection fails when the cut ends. A connection that was idle meanwhile is unaffected.
 
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use mvm_agent::client::Agent;
 use mvm_clock::{Watched, sleep};
@@ -18,6 +11,8 @@ use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, split},
     sync::Notify,
 };
+
+use super::PortCounter;
 
 /// A client that has left looks like one that waits. After this time, its connection gives way to
 /// new ones if the port is at its limit.
@@ -73,7 +68,7 @@ pub(super) async fn relay(
     server: impl AsyncRead + AsyncWrite,
     link: &Watched<ClientLink>,
     crowded: &Notify,
-    total: &AtomicU64,
+    total: &PortCounter,
 ) -> io::Result<()> {
     let ((from_client, to_client), (from_server, to_server)) = (split(client), split(server));
     let requests = async {
@@ -107,7 +102,7 @@ async fn copy(
     direction: Lost,
     link: &Watched<ClientLink>,
     crowded: &Notify,
-    total: &AtomicU64,
+    total: &PortCounter,
 ) -> io::Result<()> {
     let mut source = BufReader::new(source);
     loop {
@@ -124,7 +119,7 @@ async fn copy(
         if count == 0 {
             return target.shutdown().await;
         }
-        total.fetch_add(1, Ordering::Relaxed);
+        total.add(bytes, direction == Lost::Requests);
         target.write_all(bytes).await?;
         source.consume(count);
     }
@@ -152,7 +147,7 @@ mod tests {
         ] {
             let (link, crowded) = (Arc::<Watched<ClientLink>>::default(), Notify::new());
             let ((mut client, near), (far, mut server)) = (duplex(64), duplex(64));
-            let total = AtomicU64::new(0);
+            let total = PortCounter::default();
             let mut relaying = Box::pin(relay(near, far, &link, &crowded, &total));
             let mut send = async |bytes: &[u8]| {
                 client.write_all(bytes).await.unwrap();
@@ -170,7 +165,8 @@ mod tests {
             }
             assert!(send(b"").await.unwrap().is_err());
             drop(relaying);
-            assert_eq!(total.into_inner(), 4);
+            assert_eq!(total.transfers(), 4);
+            assert_eq!(total.take_distinct_requests(), expected[0].len());
             for (mut end, expected) in [server, client].into_iter().zip(expected) {
                 let mut received = String::new();
                 end.read_to_string(&mut received).await.unwrap();

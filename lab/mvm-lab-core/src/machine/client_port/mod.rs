@@ -3,6 +3,7 @@
 //! Unlike a port of [`Machine::forward`], which always accepts, such a port refuses connections
 //! while the machine is off or its server does not listen, and it can be cut.
 
+mod counter;
 mod link;
 mod listener;
 
@@ -11,7 +12,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -28,7 +29,10 @@ use self::listener::{Connection, Listener};
 use super::{Machine, MachineError};
 
 pub(super) use self::link::ClientLink;
-pub use self::link::{ClientCut, Lost};
+pub use self::{
+    counter::PortCounter,
+    link::{ClientCut, Lost},
+};
 
 /// The agent has 1,024 streams for all purposes. More connections wait in the accept queue.
 const CONNECTIONS_MAX: usize = 256;
@@ -77,9 +81,9 @@ impl ClientPort {
         Arc::clone(&self.route.state)
     }
 
-    /// Returns the counter of the pieces of data that pass, in both directions.
-    pub fn transfers(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.route.transfers)
+    /// Returns the counter of the data that passes.
+    pub fn counter(&self) -> Arc<PortCounter> {
+        Arc::clone(&self.route.counter)
     }
 }
 
@@ -120,7 +124,7 @@ impl Machine {
             link: Arc::clone(&self.client_link),
             state: Arc::default(),
             is_used: AtomicBool::new(false),
-            transfers: Arc::default(),
+            counter: Arc::default(),
             crowded: Notify::new(),
         });
         serving.spawn(Arc::clone(&route).serve(listener));
@@ -141,7 +145,7 @@ struct Route {
     /// Whether a client has ever connected. A guest does not poll for a port that is not used,
     /// where it may have no server at all.
     is_used: AtomicBool,
-    transfers: Arc<AtomicU64>,
+    counter: Arc<PortCounter>,
     /// Ends connections that their clients have probably left.
     crowded: Notify,
 }
@@ -219,6 +223,6 @@ impl Route {
             self.state.set(PortState::Refusing);
             io::Error::other(error)
         })?;
-        link::relay(client, server, &self.link, &self.crowded, &self.transfers).await
+        link::relay(client, server, &self.link, &self.crowded, &self.counter).await
     }
 }

@@ -1,6 +1,6 @@
 //! A workload of clients: their start, the final reads, and the check of their history.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use futures_util::future::{BoxFuture, join};
@@ -16,15 +16,14 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    connections::{ConnectionWatch, Usage},
     nemesis::{FaultInjector, Nemesis, Traffic},
     pool::{ClientFailure, ClientLauncher, ClientPool, PoolState},
     process::ClientProcess,
     run::{
+        bypass::BypassCheck,
         check::{self, Ending},
         cluster::RunningCluster,
         errors,
-        exchange::{self, Exchange},
         fault_phase::FaultPhase,
         final_reads::{self, Recovered},
         members::Members,
@@ -72,9 +71,7 @@ pub(in crate::run) async fn run(run: &Run, requested: &Spec) -> Outcome<Json> {
         pool,
         machines: &machines,
         observer: Mutex::new(Some(observer)),
-        before_faults: Mutex::default(),
-        connections: Mutex::default(),
-        suspect: Mutex::default(),
+        bypass: BypassCheck::new(run, spec, pool),
         ending: Mutex::new(Ending::Aborted),
     };
     let mut unfinished = InterruptReporter {
@@ -119,10 +116,7 @@ struct ClientDriver<'a> {
     machines: &'a FaultInjector<'a>,
     /// The client that has run `setup`, until the work begins.
     observer: Mutex<Option<ClientProcess>>,
-    before_faults: Mutex<Exchange>,
-    connections: Mutex<Option<io::Result<ConnectionWatch>>>,
-    /// A server besides the machines that may explain an anomaly.
-    suspect: Mutex<Option<SocketAddr>>,
+    bypass: BypassCheck<'a>,
     ending: Mutex<Ending>,
 }
 
@@ -149,8 +143,7 @@ impl Driver for ClientDriver<'_> {
             self.run
                 .step("start the clients", self.start_clients(faults))
                 .await?;
-            *self.before_faults.lock() = self.exchange();
-            *self.connections.lock() = self.pool.watch_connections();
+            self.bypass.begin_faults();
             Ok(members)
         })
     }
@@ -169,9 +162,7 @@ impl Driver for ClientDriver<'_> {
 
     fn end_faults(&self) -> Outcome {
         self.pool.follow(None);
-        if let Some(evidence) = self.bypass() {
-            self.run.report(evidence);
-        }
+        self.bypass.end_faults();
         let state = self.pool.state();
         let text = if let Some(violation) = state.checker.violation() {
             format!("the checker found a violation during the faults: {violation}")
@@ -195,6 +186,13 @@ impl Driver for ClientDriver<'_> {
         so_far: &'s Outcome,
     ) -> BoxFuture<'s, Outcome> {
         Box::pin(self.read_all(recovery, so_far))
+    }
+
+    fn end_work(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.bypass.conclude().await;
+            self.pool.end_clients();
+        })
     }
 
     fn may_stop_services(&self) -> bool {
@@ -223,10 +221,8 @@ impl Driver for ClientDriver<'_> {
 
         Box::pin(async move {
             let (history, findings) = check::check(run, self.spec, self.pool, record, ending).await;
-            if let Some(address) = *self.suspect.lock()
-                && history.validity == Validity::Invalid
-            {
-                run.remark(exchange::possible_cause(address));
+            if history.validity == Validity::Invalid {
+                self.bypass.remark_on_anomaly();
             }
             Summary {
                 counts: json!({ "validity": history.validity.to_string(), "exercised": totals }),
@@ -237,48 +233,6 @@ impl Driver for ClientDriver<'_> {
 }
 
 impl ClientDriver<'_> {
-    fn exchange(&self) -> Exchange {
-        let mut state = self.pool.state();
-        Exchange {
-            operations: state.coverage.succeeded(),
-            changes: state.acknowledged_changes,
-            metered_changes: state.metered_changes,
-            transfers: state.meter.read(),
-        }
-    }
-
-    /// Returns evidence if the operations during the faults may have bypassed the machines.
-    fn bypass(&self) -> Option<Evidence> {
-        let (before, now) = (*self.before_faults.lock(), self.exchange());
-        let (usage, model) = (self.usage(), self.spec.model.kind);
-        *self.suspect.lock() = exchange::suspect(&usage);
-        if let Some(address) = now.other_server_since(before, &usage, model) {
-            return Some(exchange::other_server(address));
-        }
-        now.bypass_since(before, self.spec.clients, model)
-    }
-
-    /// Ends the watch of the clients' connections. Leaves out the servers that a rule allows.
-    fn usage(&self) -> Usage {
-        let Some(watch) = self.connections.lock().take() else {
-            return Usage::default();
-        };
-        let mut usage = watch
-            .and_then(ConnectionWatch::finish)
-            .unwrap_or_else(|error| {
-                self.run
-                    .remark(format!("could not watch the clients' connections: {error}"));
-                Usage::default()
-            });
-        let is_allowed = |evidence| self.run.level(&evidence) == Level::Allow;
-        for servers in [&mut usage.others, &mut usage.backends] {
-            servers.retain(|it| {
-                !is_allowed(exchange::bypassed()) && !is_allowed(exchange::other_server(it.address))
-            });
-        }
-        usage
-    }
-
     async fn start_clients(&self, faults: &mut FaultPhase<'_>) -> Outcome {
         // `setup` has run again since the records were stored.
         let confirmed = records::confirm_preload(self.run, self.spec, self.pool.launcher()).await;
@@ -386,6 +340,7 @@ impl ClientDriver<'_> {
     /// Runs the final reads, and compares the records.
     async fn read_all(&self, recovery: &Recovery<'_>, so_far: &Outcome) -> Outcome {
         let (run, pool, healed, allowed) = (self.run, self.pool, recovery.healed, recovery.allowed);
+        self.bypass.end_watch().await;
         let has_recovered = so_far.is_ok();
         let is_complete = |state: &PoolState| {
             !has_recovered || state.is_decided() || state.coverage.missing_operations().is_empty()
