@@ -114,17 +114,17 @@ impl Servers {
         let table = list()?;
         let mut held = Vec::from_iter(before.into_iter().zip(held()).map(|(a, b)| &a | &b));
         let mut of_clients = held.split_off(addresses.len());
+        self.are_clients_visible |= of_clients.iter().any(|it| !outgoing(&table, it).is_empty());
         if !self.are_clients_visible {
-            if of_clients.iter().all(|it| outgoing(&table, it).is_empty()) {
-                (clients, of_clients) = (vec![CONTAINED], vec![self.of_other_owners(&table)]);
-            } else if !self.owners.is_empty() {
-                // They were those of a proxy.
-                *self = Servers::new(mem::take(&mut self.machines));
-                self.are_clients_visible = true;
-                return Ok(true);
-            } else {
-                self.are_clients_visible = true;
+            let contained = self.of_other_owners(&table);
+            if !self.owners.is_empty() {
+                (clients, of_clients) = (vec![CONTAINED], vec![contained]);
             }
+        } else if !self.owners.is_empty() {
+            // They were those of a proxy.
+            *self = Servers::new(mem::take(&mut self.machines));
+            self.are_clients_visible = true;
+            return Ok(true);
         }
         let made = |held: &[BTreeSet<u32>]| held.iter().map(|it| outgoing(&table, it)).collect();
 
