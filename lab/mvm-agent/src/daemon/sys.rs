@@ -80,7 +80,7 @@ pub(super) const FOLLOW: usize = (libc::PTRACE_O_TRACESYSGOOD
     | libc::PTRACE_O_TRACEVFORK
     | libc::PTRACE_O_TRACEEXEC) as usize;
 
-/// Traces a thread until the calling thread has ended. The thread does not notice that.
+/// Traces a thread until the calling thread has ended.
 pub(super) fn seize(thread: i32, options: usize) -> io::Result<()> {
     // SAFETY: this request takes only numbers.
     check(unsafe { libc::ptrace(libc::PTRACE_SEIZE, thread, 0_usize, options) } as _)
@@ -107,23 +107,36 @@ pub(super) fn resume(thread: i32, how: Resume, signal: i32) {
 }
 
 /// Waits for a traced thread, and returns it with the code of its stop, or without one if it has
-/// ended. The event stays until [`resume`] or [`consume_event`]. Returns `None` if none is left.
-pub(super) fn peek_tracee() -> Option<(i32, Option<i32>)> {
+/// ended. The event stays until [`resume`] or [`consume_event`]. Fails if none is left, and after
+/// [`wake_first_thread`].
+pub(super) fn peek_tracee() -> io::Result<(i32, Option<i32>)> {
     wait_id(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT)
+}
+
+/// Ends the present wait of this process's first thread with `EINTR`.
+pub(super) fn wake_first_thread() {
+    extern "C" fn ignore(_: libc::c_int) {}
+    // SAFETY: all zeros is an action without flags, and its handler does nothing.
+    unsafe {
+        let (mut action, pid): (libc::sigaction, _) = (std::mem::zeroed(), libc::getpid());
+        action.sa_sigaction = ignore as *const () as usize;
+        libc::sigaction(libc::SIGURG, &raw const action, std::ptr::null_mut());
+        libc::syscall(libc::SYS_tgkill, pid, pid, libc::SIGURG);
+    }
 }
 
 /// Removes a thread's event of the kind `WEXITED` or `WSTOPPED`.
 pub(super) fn consume_event(thread: i32, kind: i32) {
-    wait_id(libc::P_PID, thread, kind | libc::WNOHANG);
+    let _ = wait_id(libc::P_PID, thread, kind | libc::WNOHANG);
 }
 
-fn wait_id(kind: libc::idtype_t, id: i32, options: i32) -> Option<(i32, Option<i32>)> {
+fn wait_id(kind: libc::idtype_t, id: i32, options: i32) -> io::Result<(i32, Option<i32>)> {
     // SAFETY: all zeros is a value of this structure, and the call sets the fields that are read.
     unsafe {
         let (mut info, options) = (std::mem::zeroed(), options | libc::__WALL);
-        check(libc::waitid(kind, id as _, &raw mut info, options)).ok()?;
+        check(libc::waitid(kind, id as _, &raw mut info, options))?;
         let stop = (info.si_code == libc::CLD_TRAPPED).then(|| info.si_status());
-        Some((info.si_pid(), stop))
+        Ok((info.si_pid(), stop))
     }
 }
 
@@ -133,9 +146,11 @@ pub(super) enum CallStop {
     Entry(i64, [u64; 4]),
     /// It leaves the call without an error.
     Success,
+    /// It leaves the call with `EINTR`.
+    Interrupted,
 }
 
-/// Returns `None` after a call that has failed, and for any other stop.
+/// Returns `None` after a call with another error, and for any other stop.
 pub(super) fn call_stop(thread: i32) -> Option<CallStop> {
     let (request, mut info) = (libc::PTRACE_GET_SYSCALL_INFO, [0_u64; 8]);
     // SAFETY: the kernel writes no more than the given size.
@@ -147,6 +162,9 @@ pub(super) fn call_stop(thread: i32) -> Option<CallStop> {
         libc::PTRACE_SYSCALL_INFO_ENTRY => Some(CallStop::Entry(number.cast_signed(), arguments)),
         // The result and `is_error` take the places of the number and the first argument.
         libc::PTRACE_SYSCALL_INFO_EXIT if arguments[0] as u8 == 0 => Some(CallStop::Success),
+        libc::PTRACE_SYSCALL_INFO_EXIT if number as i32 == -libc::EINTR => {
+            Some(CallStop::Interrupted)
+        }
         _ => None,
     }
 }
@@ -157,20 +175,19 @@ pub(super) type Registers = [u64; size_of::<libc::user_regs_struct>() / 8];
 /// Returns the general registers of a stopped thread.
 pub(super) fn registers(thread: i32) -> io::Result<Registers> {
     let mut registers = [0; _];
-    let request = libc::PTRACE_GETREGSET as _;
-    register_set(request, thread, libc::NT_PRSTATUS, &mut registers).map(|()| registers)
+    transfer_registers(libc::PTRACE_GETREGSET as _, thread, &mut registers).map(|()| registers)
 }
 
-/// Writes a set of registers of a stopped thread, such as `NT_PRSTATUS`.
-pub(super) fn set_registers(thread: i32, set: i32, words: &mut [u64]) -> io::Result<()> {
-    register_set(libc::PTRACE_SETREGSET as _, thread, set, words)
+pub(super) fn set_registers(thread: i32, registers: &mut Registers) -> io::Result<()> {
+    transfer_registers(libc::PTRACE_SETREGSET as _, thread, registers)
 }
 
-fn register_set(request: i64, thread: i32, set: i32, words: &mut [u64]) -> io::Result<()> {
-    let (iov_base, iov_len) = (words.as_mut_ptr().cast(), size_of_val(words));
+fn transfer_registers(request: i64, thread: i32, registers: &mut Registers) -> io::Result<()> {
+    let (iov_base, iov_len) = (registers.as_mut_ptr().cast(), size_of_val(registers));
+    let set = libc::NT_PRSTATUS as usize;
     let mut buffer = libc::iovec { iov_base, iov_len };
     // SAFETY: the kernel writes only to `buffer`, and within the bytes that it describes.
-    check(unsafe { libc::ptrace(request as _, thread, set as usize, &raw mut buffer) } as _)
+    check(unsafe { libc::ptrace(request as _, thread, set, &raw mut buffer) } as _)
 }
 
 /// What [`spawn`] starts.

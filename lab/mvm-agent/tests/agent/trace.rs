@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 fn spawn(command: &mut Command) -> (Child, impl FnMut() -> String + use<>) {
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -63,7 +63,7 @@ ctypes.CDLL(None).prctl(0x59616d61, os.getppid(), 0, 0, 0); input('\\n'); {endin
 }
 
 /// Starts a program, and a tracer once the program has printed a line and sleeps.
-fn trace_sleeper(program: &str) -> [(Child, impl FnMut() -> String + use<>); 2] {
+fn trace_sleeper(program: &str, target: Value) -> [(Child, impl FnMut() -> String + use<>); 2] {
     let script = format!(
         "import ctypes, os, select, signal, socket, struct, threading
 c = ctypes.CDLL(None, use_errno=True); c.prctl(0x59616d61, os.getppid(), 0, 0, 0)
@@ -71,10 +71,11 @@ c = ctypes.CDLL(None, use_errno=True); c.prctl(0x59616d61, os.getppid(), 0, 0, 0
     );
     let (server, mut line) = spawn(Command::new("python3").args(["-uc", &script]));
     line();
-    await_sleep(&server);
+    await_state(&server, 'S');
     let order = json!({
         "selector": {"name": "a.service", "unit": "a", "services": {"a": server.id()}},
         "from": "Now",
+        "target": target,
     });
     let mut agent = Command::new(env!("CARGO_BIN_EXE_mvm-agent"));
     [
@@ -83,12 +84,12 @@ c = ctypes.CDLL(None, use_errno=True); c.prctl(0x59616d61, os.getppid(), 0, 0, 0
     ]
 }
 
-/// Waits until a process sleeps without a pending signal, or has ended.
-fn await_sleep(process: &Child) {
+/// Waits until a process is in a state without a pending signal, or has ended.
+fn await_state(process: &Child, state: char) {
     loop {
         let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
-        let sleeps = status.contains("State:\tS") && status.contains("ShdPnd:\t0000000000000000");
-        if sleeps || status.contains("State:\tZ") {
+        let is_in = |state| status.contains(&format!("State:\t{state}"));
+        if is_in('Z') || is_in(state) && status.contains("ShdPnd:\t0000000000000000") {
             return;
         }
         std::thread::yield_now();
@@ -116,11 +117,12 @@ poll.register(0, select.EPOLLIN); wanted = struct.pack('Q120x', 1 << signal.SIGU
     ] {
         let program =
             format!("{prelude}\nctypes.set_errno(0); print(c.{call}, ctypes.get_errno()); input()");
-        let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(&program);
+        let [(mut server, mut line), (mut tracer, mut report)] =
+            trace_sleeper(&program, Value::Null);
         assert!(report().contains(r#""error":null"#));
-        await_sleep(&server);
+        await_state(&server, 'S');
         kill_process(Pid::from_child(&server), Signal::WINCH).unwrap();
-        await_sleep(&server);
+        await_state(&server, 'S');
         if let Some(signal) = ending {
             kill_process(Pid::from_child(&server), signal).unwrap();
         }
@@ -135,10 +137,55 @@ fn a_blocked_send_is_not_cut_short() {
     let program = "near, far = socket.socketpair()
 if not os.fork(): input(); far.recv(4 << 20, socket.MSG_WAITALL); os._exit(0)
 print(); print(near.send(bytes(4 << 20))); near.close(); os.wait()";
-    let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(program);
+    let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(program, Value::Null);
     let report = report();
     server.stdin.take().unwrap().write_all(b"\n").unwrap();
     assert_eq!(line(), (4 << 20).to_string());
     assert!(report.contains("blocked in a send"), "{report}");
+    assert!(tracer.wait().unwrap().success() && server.wait().unwrap().success());
+}
+
+#[test]
+fn a_wait_that_is_held_at_its_entry_outlasts_the_release() {
+    // The parent computes until its child is held, so that its next stop is the entry of the wait.
+    let program = "import mmap
+poll, buffer, flag = select.epoll(), ctypes.create_string_buffer(64), mmap.mmap(-1, 1)
+def main():
+    print(); input()
+    if not os.fork():
+        while flag[0] == 0: pass
+        c.mkdir(b'/dev/null/held', 0); os._exit(0)
+    wait = ctypes.PyDLL(None).epoll_wait; flag[0] = 1
+    for _ in range(20_000_000): pass
+    print(wait(poll.fileno(), buffer, 1, 100))
+main()";
+    let point = json!({"call": "mkdir", "file": "*/held"});
+    let target = json!({"point": point, "is_glob": true, "occurrence": 1, "hold_ms": 0});
+    let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(program, target);
+    report();
+    server.stdin.take().unwrap().write_all(b"\n").unwrap();
+    assert!(report().contains("/held"));
+    await_state(&server, 't');
+    assert!(tracer.wait().unwrap().success());
+    assert_eq!(line(), "0");
+    assert!(server.wait().unwrap().success());
+}
+
+#[test]
+fn an_ignored_signal_that_another_thread_takes_interrupts_no_wait() {
+    let program = "poll, buffer = select.epoll(), ctypes.create_string_buffer(64); print(); input()
+def toggle():
+    while True:
+        for how in (signal.SIG_BLOCK, signal.SIG_UNBLOCK): signal.pthread_sigmask(how, [signal.SIGUSR1])
+def notify():
+    for _ in range(300): os.kill(os.getpid(), signal.SIGCHLD); select.select([], [], [], 0.001)
+    os.write(near, b'.')
+far, near = os.pipe(); poll.register(far, select.EPOLLIN)
+for work in (toggle, notify): threading.Thread(target=work, daemon=True).start()
+print(c.epoll_wait(poll.fileno(), buffer, 1, -1)); os._exit(0)";
+    let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(program, Value::Null);
+    report();
+    server.stdin.take().unwrap().write_all(b"\n").unwrap();
+    assert_eq!(line(), "1");
     assert!(tracer.wait().unwrap().success() && server.wait().unwrap().success());
 }

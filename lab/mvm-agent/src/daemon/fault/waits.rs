@@ -11,6 +11,10 @@ use super::process::{Status, text};
 use crate::daemon::sys;
 
 const EINTR: u64 = (libc::EINTR as u64).wrapping_neg();
+/// With this result, the kernel restarts a call, or returns `EINTR` if a handler runs.
+const ERESTARTNOHAND: u64 = 514_u64.wrapping_neg();
+/// The place of a call's result among the registers.
+const RESULT: usize = if cfg!(target_arch = "x86_64") { 10 } else { 0 };
 const SEND_TIME: Duration = Duration::from_secs(1);
 
 /// Waits until none of these threads is blocked in a send.
@@ -19,7 +23,7 @@ pub(super) fn await_sends(threads: &[i32]) -> io::Result<()> {
     let sends = |thread: &&i32| {
         [SYS_sendmsg, SYS_sendto, SYS_write, SYS_writev]
             .iter()
-            .any(|send| call_field(**thread, 0) == Some(*send as u64))
+            .any(|send| current_call(**thread).first() == Some(&(*send as u64)))
             // A wait for a disk is not interrupted.
             && Status::of(**thread).is_some_and(|it| it.state == 'S')
     };
@@ -34,53 +38,92 @@ pub(super) fn await_sends(threads: &[i32]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the number of a thread's current call, or one of the arguments that follow it.
-fn call_field(thread: i32, place: usize) -> Option<u64> {
-    let fields = text(format!("/proc/{thread}/syscall"));
-    let field = fields.split(' ').nth(place)?;
-    match field.strip_prefix("0x") {
+/// Returns the number of the call in which a thread sleeps, six arguments, and the stack pointer
+/// and program counter.
+fn current_call(thread: i32) -> Vec<u64> {
+    let number = |field: &str| match field.strip_prefix("0x") {
         Some(digits) => u64::from_str_radix(digits, 16).ok(),
         None => field.parse().ok(),
+    };
+    let fields = text(format!("/proc/{thread}/syscall"));
+    fields.split_whitespace().map_while(number).collect()
+}
+
+/// `close` has closed its descriptor, and `rt_sigreturn` returns the result of another call.
+const fn can_repeat(number: i64) -> bool {
+    !matches!(number, ..0 | libc::SYS_close | libc::SYS_rt_sigreturn)
+}
+
+/// Has a thread repeat a call whose exit it is stopped at with `EINTR`, unless a handler runs. A
+/// traced thread also wakes for signals that it ignores. The call's timeout starts again.
+pub(super) fn repeat_call(thread: i32, number: i64) {
+    if can_repeat(number) {
+        // The kernel replaces that result only if it finds something like a signal.
+        sys::interrupt(thread);
+        change_registers(thread, |registers| registers[RESULT] = ERESTARTNOHAND);
     }
 }
 
-/// Has a thread repeat the call that returns `EINTR` because of its present stop, which is for an
-/// interrupt or a signal. The call's timeout starts again.
-pub(super) fn continue_call(thread: i32) {
-    if let Ok(mut registers) = sys::registers(thread)
-        && rewind(thread, &mut registers).is_some()
-    {
+fn change_registers(thread: i32, change: impl FnOnce(&mut sys::Registers)) {
+    if let Ok(mut registers) = sys::registers(thread) {
+        change(&mut registers);
         // This fails only if the thread was killed.
-        let _ = sys::set_registers(thread, libc::NT_PRSTATUS, &mut registers);
+        let _ = sys::set_registers(thread, &mut registers);
     }
 }
 
-/// The kernel looks at the result after the stop, and still returns `EINTR` if a handler runs.
-#[cfg(target_arch = "x86_64")]
-fn rewind(_: i32, registers: &mut sys::Registers) -> Option<()> {
-    const ERESTARTNOHAND: u64 = 514_u64.wrapping_neg();
-    let (number, result) = (libc::ORIG_RAX as usize, libc::RAX as usize);
-    // An interrupted `close` has closed its descriptor.
-    let can_repeat = !matches!(registers[number].cast_signed(), ..0 | libc::SYS_close);
-    (can_repeat && registers[result] == EINTR).then(|| registers[result] = ERESTARTNOHAND)
+/// The request for the first stop of a traced thread, which comes after the exit of its call.
+pub(super) struct Interruption {
+    thread: i32,
+    #[cfg(target_arch = "aarch64")]
+    call: Vec<u64>,
 }
 
-/// The kernel has looked at the result before the stop, and forgotten the call. It shows the first
-/// argument, which the result has replaced, only while it has a call's number.
-#[cfg(target_arch = "aarch64")]
-fn rewind(thread: i32, registers: &mut sys::Registers) -> Option<()> {
-    use std::os::unix::fs::FileExt;
-    const NT_ARM_SYSTEM_CALL: i32 = 0x404;
-    const SVC: u32 = 0xd400_0001;
-    let (result, number, counter) = (0, 8, 32);
-    (registers[result] == EINTR && registers[number] != libc::SYS_close as u64).then_some(())?;
-    let (mut instruction, previous) = ([0; 4], registers[counter].checked_sub(4)?);
-    let memory = std::fs::File::open(format!("/proc/{thread}/mem")).ok()?;
-    memory.read_exact_at(&mut instruction, previous).ok()?;
-    (u32::from_le_bytes(instruction) == SVC).then_some(())?;
-    sys::set_registers(thread, NT_ARM_SYSTEM_CALL, &mut [registers[number]]).ok()?;
-    let first = call_field(thread, 1);
-    sys::set_registers(thread, NT_ARM_SYSTEM_CALL, &mut [u64::MAX]).ok()?;
-    (registers[result], registers[counter]) = (first?, previous);
-    Some(())
+impl Interruption {
+    pub(super) fn of(thread: i32) -> Interruption {
+        let interruption = Interruption {
+            thread,
+            #[cfg(target_arch = "aarch64")]
+            call: current_call(thread),
+        };
+        sys::interrupt(thread);
+        interruption
+    }
+
+    /// Like [`repeat_call`], once the thread has stopped.
+    pub(super) fn repeat_call(self) {
+        change_registers(self.thread, |registers| {
+            if registers[RESULT] == EINTR {
+                self.rewind(registers);
+            }
+        });
+    }
+
+    /// The kernel looks at the result after the stop.
+    #[cfg(target_arch = "x86_64")]
+    const fn rewind(&self, registers: &mut sys::Registers) {
+        if can_repeat(registers[libc::ORIG_RAX as usize].cast_signed()) {
+            registers[RESULT] = ERESTARTNOHAND;
+        }
+    }
+
+    /// The kernel has looked at the result before the stop, and forgotten the call. The result has
+    /// replaced the first argument.
+    #[cfg(target_arch = "aarch64")]
+    fn rewind(&self, registers: &mut sys::Registers) {
+        const NUMBER: usize = 8;
+        const COUNTER: usize = 32;
+        let signals = |key| {
+            let set = super::process::status_field(self.thread, key);
+            u64::from_str_radix(&set, 16).unwrap_or(0)
+        };
+        let pending = (signals("SigPnd:") | signals("ShdPnd:")) & !signals("SigBlk:");
+        if let [number, first, .., counter] = self.call[..]
+            && [registers[NUMBER], registers[COUNTER]] == [number, counter]
+            && can_repeat(number.cast_signed())
+            && pending & signals("SigCgt:") == 0
+        {
+            (registers[RESULT], registers[COUNTER]) = (first, counter - 4);
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::{fs, io, thread};
 
 use super::{elf::Core, memory, store};
 use crate::daemon::fault::process::{self, Process, text, thread_ids};
-use crate::daemon::{fault::waits, sys};
+use crate::daemon::{fault::waits::Interruption, sys};
 use crate::fault::Answer;
 
 /// The limit of the wait for threads to stop, and that of the time for copying memory.
@@ -67,15 +67,23 @@ pub(in crate::daemon::fault) fn save_live(
 }
 
 fn capture(pid: i32, bytes_max: usize) -> io::Result<Core> {
+    let threads = Vec::from_iter(thread_ids(pid).filter(|id| sys::seize(*id, 0).is_ok()));
+    let interruptions = Vec::from_iter(threads.iter().copied().map(Interruption::of));
+    let captured = copy(pid, &threads, bytes_max);
+    interruptions
+        .into_iter()
+        .for_each(Interruption::repeat_call);
+    captured
+}
+
+fn copy(pid: i32, threads: &[i32], bytes_max: usize) -> io::Result<Core> {
     let (mut core, began) = (Core::default(), Instant::now());
-    for id in Vec::from_iter(thread_ids(pid).filter(|id| sys::seize(*id, 0).is_ok())) {
-        sys::interrupt(id);
+    for &id in threads {
         while sys::registers(id).is_err() && began.elapsed() < STOP_TIME {
             thread::sleep(Duration::from_millis(1));
         }
         if let Ok(registers) = sys::registers(id) {
             core.add_thread(id, registers.map(u64::to_ne_bytes).as_flattened());
-            waits::continue_call(id);
         }
     }
     if core.stack_pointers.is_empty() {

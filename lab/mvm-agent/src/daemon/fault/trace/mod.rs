@@ -1,23 +1,27 @@
 //! `mvm-agent trace`: the guest's side of [`crate::trace`], by ptrace(2).
 //!
-//! The tracer detaches by exiting, and may be killed at any moment. It only peeks at the stop for
-//! a signal, so the kernel still delivers that signal if the tracer is gone.
+//! The tracer may be killed at any moment. It only peeks at the stop for a signal, so the kernel
+//! still delivers that signal if the tracer is gone. But a call whose entry is stopped at that
+//! moment begins as if a signal were pending. So the tracer first releases its threads.
 
 mod calls;
 mod scope;
+mod tracees;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::{thread, time::Duration};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use glob::Pattern;
 
 use self::calls::Call;
+use self::scope::Scope;
 pub(in crate::daemon) use self::scope::mark_start;
-use self::scope::{Role, Scope};
-use super::process::{Status, status_field};
-use super::waits;
+use self::tracees::{CALL_STOP, Tracees};
+use super::process::Status;
 use crate::daemon::sys::{self, CallStop, Resume};
 use crate::trace::{FilePoint, TraceOrder, TraceReport};
 
@@ -25,8 +29,12 @@ use crate::trace::{FilePoint, TraceOrder, TraceReport};
 const POINTS_BYTES_MAX: usize = 48 << 10;
 /// The JSON around the file of a point.
 const POINT_BYTES: usize = 40;
-const CALL_STOP: i32 = libc::SIGTRAP | 0x80;
-const INTERRUPT_STOP: i32 = libc::SIGTRAP | libc::PTRACE_EVENT_STOP << 8;
+/// At its end, the tracer releases threads for this time, in which most reach a stop.
+const RELEASE_TIME: Duration = Duration::from_millis(20);
+/// It exits after this time even if it waits for a tracee's memory, which may be on a stalled disk.
+const END_TIME: Duration = Duration::from_secs(2);
+
+static IS_ENDING: AtomicBool = AtomicBool::new(false);
 
 #[derive(Default)]
 struct Count {
@@ -83,6 +91,17 @@ fn exit(error: Option<io::Error>) -> ! {
     std::process::exit(0)
 }
 
+/// Has the first thread release its tracees and exit.
+fn end() -> ! {
+    IS_ENDING.store(true, Ordering::Relaxed);
+    let began = Instant::now();
+    while began.elapsed() < END_TIME {
+        sys::wake_first_thread();
+        thread::sleep(RELEASE_TIME / 2);
+    }
+    exit(None)
+}
+
 fn run(order: &str) -> io::Result<()> {
     let order: TraceOrder = serde_json::from_str(order)?;
     let target = order.target.as_ref();
@@ -91,28 +110,33 @@ fn run(order: &str) -> io::Result<()> {
     let glob = glob.transpose()?;
     // The kernel lists stops in a fixed order, so a thread that preempts us would starve others.
     let _ = rustix::process::setpriority_process(None, -20);
-    thread::Builder::new().spawn(|| exit(io::stdin().read_line(&mut String::new()).err()))?;
-    let scope = Scope::attach(&order)?;
+    thread::Builder::new().spawn(|| {
+        let _ = io::stdin().read_line(&mut String::new());
+        end()
+    })?;
+    let (scope, threads) = Scope::attach(&order)?;
+    let mut tracees = Tracees::new(scope, threads);
     Progress::lock().print(None);
-    let (mut roles, mut matches, mut held) = (BTreeMap::new(), 0, None);
+    let (mut matches, mut held) = (0, None);
     let (mut earlier, mut entered) = (calls::EarlierCalls::default(), BTreeMap::new());
-    while let Some((thread, stop)) = sys::peek_tracee() {
+    while !IS_ENDING.load(Ordering::Relaxed)
+        && let Ok((thread, stop)) = sys::peek_tracee()
+    {
         let Some(stop) = stop else {
-            // This passes the exit status on to the parent.
-            sys::consume_event(thread, libc::WEXITED);
-            roles.remove(&thread);
+            tracees.forget(thread);
             entered.remove(&thread);
             if held == Some(thread) {
+                thread::Builder::new().spawn(|| end())?;
                 break;
             }
             continue;
         };
         if stop != CALL_STOP {
-            pass_on(thread, stop, &scope, &mut roles);
+            tracees.pass_on(thread, stop, false);
             continue;
         }
         let is_frozen = Progress::lock().hit.is_some();
-        let call_stop = sys::call_stop(thread);
+        let call_stop = tracees.call_stop(thread);
         if let (Some(call), Some(CallStop::Success)) = (entered.remove(&thread), &call_stop) {
             earlier.add(thread, &call);
             if let Some(count) = Progress::lock().count_of(&call) {
@@ -139,11 +163,12 @@ fn run(order: &str) -> io::Result<()> {
             entered.insert(thread, call);
         }
         if is_frozen || held == Some(thread) {
-            sys::consume_event(thread, libc::WSTOPPED);
+            tracees.hold(thread);
         } else {
             sys::resume(thread, Resume::ToNextCall, 0);
         }
     }
+    tracees.release(RELEASE_TIME);
     Ok(())
 }
 
@@ -162,37 +187,4 @@ fn freeze_after(hold_ms: u64, held: i32, path: String) -> io::Result<()> {
     }
     freeze();
     Ok(())
-}
-
-/// Lets a signal, a group stop, a fork or an exec take its usual course.
-fn pass_on(thread: i32, stop: i32, scope: &Scope, roles: &mut BTreeMap<i32, Role>) {
-    let (signal, event) = (stop & 0xff, stop >> 8);
-    if event != 0 {
-        // After an exec, the kernel may refuse requests until this is done.
-        sys::consume_event(thread, libc::WSTOPPED);
-        roles.remove(&thread);
-    }
-    // Only a traced thread wakes for a signal that it ignores.
-    if stop == INTERRUPT_STOP || event == 0 && !is_caught(thread, signal) {
-        waits::continue_call(thread);
-    }
-    let how = match roles.entry(thread).or_insert_with(|| scope.role_of(thread)) {
-        Role::Unrelated => Resume::Detach,
-        _ if event == libc::PTRACE_EVENT_STOP && signal != libc::SIGTRAP => Resume::StayStopped,
-        // A traced PID 1, as of a container, would survive and repeat its instruction for ever.
-        _ if event == 0 && is_fatal_trap(thread, signal) => Resume::Detach,
-        Role::Launcher => Resume::ToNextEvent,
-        Role::Member => Resume::ToNextCall,
-    };
-    sys::resume(thread, how, if event == 0 { signal } else { 0 });
-}
-
-fn is_fatal_trap(thread: i32, signal: i32) -> bool {
-    use libc::{SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTRAP};
-    matches!(signal, SIGBUS | SIGFPE | SIGILL | SIGSEGV | SIGTRAP) && !is_caught(thread, signal)
-}
-
-fn is_caught(thread: i32, signal: i32) -> bool {
-    let caught = u64::from_str_radix(&status_field(thread, "SigCgt:"), 16);
-    caught.unwrap_or(u64::MAX) >> (signal - 1) & 1 == 1
 }

@@ -35,18 +35,19 @@ pub(super) enum Scope {
 }
 
 impl Scope {
-    /// Disturbs no thread unless it succeeds.
-    pub(super) fn attach(order: &TraceOrder) -> io::Result<Scope> {
+    /// Also returns the attached threads, none of which was asked to stop yet.
+    pub(super) fn attach(order: &TraceOrder) -> io::Result<(Scope, Vec<i32>)> {
         let (selector, mut threads) = (&order.selector, Vec::new());
         let scope = match (order.from, &order.service) {
             (TraceFrom::Now, _) => {
                 let all = process::list()?;
                 let selected = select::select(selector, &all).into_iter();
-                threads = seize_families(selected.map(|it| it.status.id.pid).collect())?;
+                let pids = Vec::from_iter(selected.map(|it| it.status.id.pid));
+                waits::await_sends(&visit_families(pids.clone(), |thread| Ok(Some(thread)))?)?;
+                threads = visit_families(pids, seize)?;
                 if threads.is_empty() {
                     return Err(select::none_found(selector, &all));
                 }
-                waits::await_sends(&threads)?;
                 Scope::Running
             }
             (TraceFrom::NextStart, Some(service)) => {
@@ -65,8 +66,7 @@ impl Scope {
                 Scope::NextUnit(select::unit_names(selector))
             }
         };
-        threads.into_iter().for_each(sys::interrupt);
-        Ok(scope)
+        Ok((scope, threads))
     }
 
     pub(super) fn role_of(&self, thread: i32) -> Role {
@@ -100,15 +100,18 @@ impl Scope {
     }
 }
 
-/// Attaches to all threads of these processes and their descendants, and returns them.
-fn seize_families(mut pids: Vec<i32>) -> io::Result<Vec<i32>> {
+/// Visits all threads of these processes and their descendants, and collects the results.
+fn visit_families(
+    mut pids: Vec<i32>,
+    visit: fn(i32) -> io::Result<Option<i32>>,
+) -> io::Result<Vec<i32>> {
     let (mut seen, mut threads) = (BTreeSet::new(), Vec::new());
     while let Some(pid) = pids.pop() {
         let new = Vec::from_iter(process::thread_ids(pid).filter(|id| seen.insert(*id)));
         // They may start further threads until they are attached.
         pids.extend(new.first().map(|_| pid));
         for thread in new {
-            threads.extend(seize(thread)?);
+            threads.extend(visit(thread)?);
             let children = text(format!("/proc/{pid}/task/{thread}/children"));
             pids.extend(children.split(' ').flat_map(str::parse::<i32>));
         }
