@@ -42,6 +42,7 @@ struct State {
     kills: BTreeMap<String, Instant>,
     /// The number of streams that are within a message, and of messages that a kill cut off.
     unfinished: u64,
+    ignored_sources: Vec<String>,
     is_only_printed: bool,
     is_deferred: bool,
     quiet_listener: Option<Weak<QuietListener>>,
@@ -64,6 +65,16 @@ impl PropertyLog {
 
     /// Handles one message from the machine or client `source`.
     pub fn receive(&self, source: &str, message: &[u8]) {
+        if self
+            .0
+            .state
+            .lock()
+            .ignored_sources
+            .iter()
+            .any(|it| it == source)
+        {
+            return;
+        }
         match Message::parse(message) {
             Ok(Message::Assertion(assertion)) => {
                 self.change(|it| {
@@ -105,6 +116,11 @@ impl PropertyLog {
             }
             _ => self.receive(source, message),
         }
+    }
+
+    /// Drops the messages of these sources from now on, and of no others.
+    pub fn ignore(&self, sources: Vec<String>) {
+        self.0.state.lock().ignored_sources = sources;
     }
 
     /// Returns a function that handles the next bytes of a stream of messages from `source`.

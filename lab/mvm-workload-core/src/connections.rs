@@ -71,6 +71,8 @@ pub(crate) struct Usage {
     pub(crate) has_seen_machine: bool,
     /// Whether they use a port that a script has forwarded, which is neither counted nor cut.
     pub(crate) uses_forward: bool,
+    /// Whether the kernel showed no counters, or a container stood for the clients.
+    pub(crate) is_vague: bool,
     pub(crate) others: Vec<OtherServer>,
     /// The servers that proxies use besides the machines.
     pub(crate) backends: Vec<OtherServer>,
@@ -130,11 +132,10 @@ fn watch(mut servers: Servers, clients: &ClientPids, stopped: &Receiver<()>) -> 
         }
         let (began, pids) = (cpu_time(), clients.0.lock().iter().copied().collect());
         match servers.sample(pids) {
-            Ok(true) => hurry = HURRY,
-            Err(error) if samples == 0 => return Err(error),
-            Ok(false) | Err(_) => {}
+            Ok(has_new) => (samples, hurry) = (samples + 1, if has_new { HURRY } else { hurry }),
+            Err(error) if is_last && samples == 0 => return Err(error),
+            Err(_) => {}
         }
-        samples += 1;
         if is_last {
             return Ok(servers.usage());
         }

@@ -62,6 +62,9 @@ pub struct ClientMachine {
 }
 
 impl ClientMachine {
+    /// Its name in events and properties.
+    pub const NAME: &str = NAME;
+
     /// Starts the machine, or returns `None` if the run is not deterministic. `own_program` has
     /// the built-in clients, and `earlier` is from the run that this one repeats or branches from.
     #[boxed]

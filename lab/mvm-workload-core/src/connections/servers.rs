@@ -37,9 +37,9 @@ pub(super) struct Servers {
     previous_clients: Vec<u32>,
     connections: BTreeMap<u64, Connection>,
     /// Whether a process of a client was seen with a connection. Until then, the clients are taken
-    /// to work elsewhere, as in containers, under these owners of connections to the machines.
+    /// to work in containers, whose cgroups are those with connections to the machines.
     are_clients_visible: bool,
-    owners: BTreeSet<(u32, u64)>,
+    cgroups: BTreeSet<u64>,
     /// The exchanges of the connections that servers had made, by cookie.
     onward: BTreeMap<u64, u32>,
     /// The number of samples, summed over the clients.
@@ -116,11 +116,11 @@ impl Servers {
         let mut of_clients = held.split_off(addresses.len());
         self.are_clients_visible |= of_clients.iter().any(|it| !outgoing(&table, it).is_empty());
         if !self.are_clients_visible {
-            let contained = self.of_other_owners(&table);
-            if !self.owners.is_empty() {
+            let contained = self.of_containers(&table);
+            if !self.cgroups.is_empty() {
                 (clients, of_clients) = (vec![CONTAINED], vec![contained]);
             }
-        } else if !self.owners.is_empty() {
+        } else if !self.cgroups.is_empty() {
             // They were those of a proxy.
             *self = Servers::new(mem::take(&mut self.machines));
             self.are_clients_visible = true;
@@ -137,17 +137,21 @@ impl Servers {
         Ok(has_new)
     }
 
-    /// Returns the sockets of all that have reached a machine from another user or cgroup than ours.
-    fn of_other_owners(&mut self, table: &[Socket]) -> BTreeSet<u32> {
+    /// Returns the sockets of all that have reached a machine from another cgroup than ours.
+    fn of_containers(&mut self, table: &[Socket]) -> BTreeSet<u32> {
         let open = || table.iter().filter(|it| it.inode != 0);
         let is_machine = |address| self.machines.contains(&address);
         let listener = open().find(|it| it.peer.is_none() && is_machine(it.local));
-        if let Some(ours) = listener.and_then(|it| it.owner) {
+        if let Some(ours) = listener.and_then(|it| it.cgroup) {
             let users = open().filter(|it| it.peer.is_some_and(is_machine));
-            let owners = users.filter_map(|it| it.owner);
-            self.owners.extend(owners.filter(|owner| *owner != ours));
+            let cgroups = users.filter_map(|it| it.cgroup);
+            self.cgroups
+                .extend(cgroups.filter(|cgroup| *cgroup != ours));
         }
-        let theirs = open().filter(|it| it.owner.is_some_and(|owner| self.owners.contains(&owner)));
+        let theirs = open().filter(|it| {
+            it.cgroup
+                .is_some_and(|cgroup| self.cgroups.contains(&cgroup))
+        });
         theirs.map(|it| it.inode).collect()
     }
 
@@ -294,6 +298,7 @@ impl Servers {
             direct: self.direct,
             has_seen_machine: self.servers.keys().any(|it| self.machines.contains(it)),
             uses_forward: self.servers.values().any(|it| it.is_used && it.is_lab()),
+            is_vague: !self.cgroups.is_empty() || self.servers.values().any(|it| it.lacks_counters),
             backends: backends.collect(),
             others,
         }

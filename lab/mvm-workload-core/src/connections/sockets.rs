@@ -1,7 +1,8 @@
 //! Lists the TCP sockets of the host, as `ss` does.
 //!
-//! `/proc/net/tcp` lacks the counters, and serves only a kernel without `sock_diag`. The messages are built here, as sock_diag(7) and
-//! `linux/inet_diag.h` describe them, because the crates for netlink take long to build.
+//! `/proc/net/tcp` lacks the counters, and serves only a kernel without `sock_diag`. The messages
+//! are built here, as sock_diag(7) and `linux/inet_diag.h` describe them, because the crates for
+//! netlink take long to build.
 
 use std::{
     fs,
@@ -52,8 +53,8 @@ pub(super) struct Socket {
     pub(super) peer: Option<SocketAddr>,
     /// The number of segments with data, in the direction that had fewer.
     pub(super) exchanges: Option<u32>,
-    /// The user and the cgroup that have made it. They set a container apart from the host.
-    pub(super) owner: Option<(u32, u64)>,
+    /// The cgroup in which it was made, which sets a container apart from the host.
+    pub(super) cgroup: Option<u64>,
 }
 
 impl Socket {
@@ -76,9 +77,9 @@ pub(super) fn closed() -> io::Result<Vec<Socket>> {
 
 fn list(states: u32) -> io::Result<Vec<Socket>> {
     ask_kernel(states).or_else(|error| match Errno::from_io_error(&error) {
-        // These pass, and the two lists have different cookies.
-        Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM) => Err(error),
-        _ => read_tables(states),
+        Some(Errno::AFNOSUPPORT | Errno::PROTONOSUPPORT | Errno::OPNOTSUPP | Errno::NOENT)
+        | Some(Errno::ACCESS | Errno::PERM) => read_tables(states),
+        _ => Err(error),
     })
 }
 
@@ -105,7 +106,7 @@ fn read_tables(states: u32) -> io::Result<Vec<Socket>> {
             local: address(local)?,
             peer: address(peer).filter(|_| state != TCP_LISTEN),
             exchanges: None,
-            owner: None,
+            cgroup: None,
         })
     };
     Ok(tables.lines().filter_map(socket).collect())
@@ -181,14 +182,13 @@ fn parse(body: &[u8]) -> Option<Socket> {
     let attributes = body.get(SOCKET_BYTES..)?;
     let segments = |at| field(attribute(attributes, INET_DIAG_INFO)?, at).map(u32::from_ne_bytes);
     let cgroup = attribute(attributes, INET_DIAG_CGROUP_ID).and_then(|it| field(it, 0));
-    let user = u32::from_ne_bytes(field(body, 64)?);
     Some(Socket {
         cookie: u64::from_ne_bytes(field(body, 44)?),
         inode: u32::from_ne_bytes(field(body, 68)?),
         local: address(4, 8)?,
         peer: address(6, 24).filter(|_| state != TCP_LISTEN),
         exchanges: segments(SEGMENTS_AT).min(segments(SEGMENTS_AT + 4)),
-        owner: Some((user, cgroup.map_or(0, u64::from_ne_bytes))),
+        cgroup: cgroup.map(u64::from_ne_bytes),
     })
 }
 

@@ -221,7 +221,7 @@ fn a_server_that_a_client_starts_may_be_a_proxy_for_a_machine_that_is_down() {
 }
 
 #[test]
-fn a_client_in_a_container_is_known_by_the_owner_of_its_sockets() {
+fn a_client_in_a_container_is_known_by_the_cgroup_of_its_sockets() {
     let [machine, other] = [(); 2].map(|()| Server::start("serve()"));
     let contained = Server::start(&format!(
         "a, b = connect({}), connect({}); serve()",
@@ -232,9 +232,8 @@ fn a_client_in_a_container_is_known_by_the_owner_of_its_sockets() {
     let mut servers = Servers::new([machine.address()].into());
     let mut others = |client: &Server| {
         let mut table = sockets::open().unwrap();
-        assert!(table.iter().all(|it| it.owner.is_some()));
-        for socket in table.iter_mut().filter(|it| inodes.contains(&it.inode)) {
-            socket.owner = Some((u32::MAX, 1));
+        for socket in &mut table {
+            socket.cgroup = Some(inodes.contains(&socket.inode).into());
         }
         let clients = vec![client.process.pid()];
         servers.sample_with(clients, || Ok(table)).unwrap();

@@ -1,11 +1,11 @@
 //! The control experiment after the history: clients that are cut off from all machines must not
 //! succeed. One that does has its data elsewhere, whatever it uses to get there.
 //!
-//! Only operations that no cache or reservation can serve count. The machines receive none of them.
+//! Only operations that no cache or reservation can serve count. The cut drops their requests.
 
 use std::{mem, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use mvm_check_core::operations::{Function, Value};
 use mvm_clock::timeout;
 
@@ -33,51 +33,57 @@ impl ClientPool<'_> {
         let (number, machine) = (self.launcher.observer(), self.launcher.machine_of(healthy));
         let start = async || self.launcher.open(number, machine).await.ok();
         let patience = |quickest| (PATIENCE.0 + quickest * PATIENCE.1).min(OPERATION_TIMEOUT);
-        let mut allowed = patience(self.state().quickest_change);
-
-        // A process that starts during the cut has reserved nothing.
+        let to_start = patience(self.state().quickest_start);
+        let allowed = patience(self.state().quickest_change);
+        let (mut trials, mut of_newcomer) = (Vec::new(), Vec::new());
+        for (client, program) in workers.into_iter().filter(|_| !model.may_reserve()) {
+            trials.push((program, self.state().draw_changes(client)));
+        }
         if model.may_reserve() {
-            drop(workers);
-            let calls = Vec::from_iter(self.state().draws(healthy).take(OPERATIONS));
-            let change = calls
-                .iter()
-                .find(|it| model.reads_change || !it.is_read())?;
-            allowed += patience(self.state().quickest_start);
-            let _cut = cut();
-            let all = async {
-                let mut program = start().await?;
-                for call in &calls {
-                    succeeds(&mut program, call).await?.then_some(())?;
-                }
-                Some(change.name)
-            };
-            return timeout(allowed, all).await.ok()?;
+            of_newcomer = self.state().draw_reservable(healthy);
+        } else if self.state().has_read_all() && !self.state().generator.is_stream() {
+            // A poll succeeds without events, and a system that is down would delay the start.
+            of_newcomer.extend(self.state().generator.next_read(healthy));
+            // A subscription that begins in `open` may serve only reads that may be stale.
+            if !of_newcomer.is_empty() && !self.state().reads_each_member {
+                let read = mem::take(&mut of_newcomer);
+                trials.extend(start().await.map(|program| (program, read)));
+            }
         }
 
-        let changes = |(client, program)| (program, self.state().draw_changes(client));
-        let mut trials = Vec::from_iter(workers.into_iter().map(changes));
-        // A new process has cached nothing.
-        let read = self.state().draw_read(healthy);
-        if let Some(read) = read {
-            trials.extend(start().await.map(|program| (program, vec![read])));
-        }
         let _cut = cut();
-        let trials = trials.into_iter().map(|(mut program, calls)| async move {
+        let any_succeeds = |(mut program, calls): (ClientProcess, Vec<Invocation>)| async move {
             for call in calls {
-                if succeeds(&mut program, &call).await? {
+                if succeeds(&mut program, &call, allowed).await? {
                     return Some(call.name);
                 }
             }
             None
-        });
-        let results = join_all(trials.map(|trial| timeout(allowed, trial))).await;
-        results.into_iter().find_map(|result| result.ok()?)
+        };
+        // A process that starts during the cut has cached and reserved nothing.
+        let all_succeed = async {
+            let name = of_newcomer.iter().min_by_key(|call| call.is_read())?.name;
+            let mut program = timeout(to_start, start()).await.ok()??;
+            for call in &of_newcomer {
+                succeeds(&mut program, call, allowed).await?.then_some(())?;
+            }
+            Some(name)
+        };
+        let trials = trials
+            .into_iter()
+            .map(|it| timeout(allowed, any_succeeds(it)));
+        let (results, last) = join(join_all(trials), all_succeed).await;
+        results.into_iter().find_map(|result| result.ok()?).or(last)
     }
 }
 
 /// Returns `None` if the client has not responded.
-async fn succeeds(program: &mut ClientProcess, call: &Invocation) -> Option<bool> {
-    let answer = program.ask(&call.line(), OPERATION_TIMEOUT).await.ok()?;
+async fn succeeds(
+    program: &mut ClientProcess,
+    call: &Invocation,
+    allowed: Duration,
+) -> Option<bool> {
+    let answer = program.ask(&call.line(), allowed).await.ok()?;
     Some(answer.end == Completion::Ok)
 }
 
@@ -101,9 +107,12 @@ impl PoolState {
         changes
     }
 
-    /// A poll succeeds without events, and a system that is down would delay the client's start.
-    fn draw_read(&mut self, client: usize) -> Option<Invocation> {
-        let is_of_use = !self.generator.is_stream() && self.has_read_all();
-        is_of_use.then(|| self.generator.next_read(client))?
+    /// Returns operations that need a server unless the client has a reservation.
+    fn draw_reservable(&mut self, client: usize) -> Vec<Invocation> {
+        let is_id = self.generator.model.reads_change;
+        let count = if is_id { 1 } else { OPERATIONS };
+        let calls = Vec::from_iter(self.draws(client).take(count));
+        let has_change = is_id || calls.iter().any(|call| !call.is_read());
+        if has_change { calls } else { Vec::new() }
     }
 }

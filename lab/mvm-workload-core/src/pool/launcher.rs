@@ -8,7 +8,7 @@ use std::{
 };
 
 use mvm_clock::Instant;
-use mvm_lab_core::{properties::PropertyLog, scenario::Run};
+use mvm_lab_core::{properties::PropertyLog, scenario::Run, simulation::ClientMachine};
 use mvm_topology::ClientPlan;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -100,6 +100,14 @@ impl<'s> ClientLauncher<'s> {
 
     pub(super) fn name(&self, machine: usize) -> &str {
         &self.addresses.servers[machine].machine
+    }
+
+    /// Returns the names under which the assertions of clients arrive.
+    pub(crate) fn assertion_sources(&self) -> Vec<String> {
+        match self.addresses.valid_in {
+            Some(_) => vec![ClientMachine::NAME.to_owned()],
+            None => (0..=self.observer()).map(source_name).collect(),
+        }
     }
 
     fn config(&self, client: usize, machine: usize) -> ClientConfig {

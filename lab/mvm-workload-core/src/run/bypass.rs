@@ -1,7 +1,7 @@
 //! Finds clients whose operations bypass the machines, and so all faults: by their traffic during
 //! the faults, by their connections to other servers, and by a cut after the history.
 
-use std::{io, net::SocketAddr};
+use std::{io, mem, net::SocketAddr};
 
 use mvm_lab_core::{machine::Lost, scenario::Run};
 use mvm_topology::ClientPlan;
@@ -34,6 +34,8 @@ struct Seen {
     suspect: Option<SocketAddr>,
     /// One that may have served the changes.
     other_server: Option<SocketAddr>,
+    /// Whether that rests on too little to doubt an anomaly.
+    is_weak: bool,
     /// Whether the requests cannot have carried the changes.
     is_uniform: bool,
 }
@@ -71,6 +73,7 @@ impl<'a> BypassCheck<'a> {
         let (mut seen, spec) = (self.seen.lock(), self.spec);
         let now = self.exchange();
         seen.other_server = now.other_server_since(seen.before_faults, &usage, spec.model.kind);
+        seen.is_weak = usage.is_vague || spec.model.may_reserve();
         seen.can_test = self.applies() && !usage.uses_forward;
         seen.suspect = exchange::suspect(&usage);
         seen.is_uniform = seen.can_test
@@ -80,25 +83,27 @@ impl<'a> BypassCheck<'a> {
 
     /// Runs the control experiment once the work has ended, and reports all evidence.
     pub(super) async fn conclude(&self) {
-        let needs_control = {
-            let seen = self.seen.lock();
-            seen.can_test && seen.other_server.is_none() && self.pool.state().broken.is_none()
+        let (run, launcher) = (self.run, self.pool.launcher());
+        let cut = || {
+            // The test has not asked for this fault.
+            run.properties().ignore(launcher.assertion_sources());
+            Vec::from_iter(run.machines().map(|it| it.cut_clients(Lost::Requests)))
         };
-        let cut = || Vec::from_iter(self.run.machines().map(|it| it.cut_clients(Lost::Requests)));
-        let operation = match needs_control {
-            true => self.pool.succeed_despite(cut).await,
-            false => None,
-        };
-        let mut seen = self.seen.lock();
-        let (shortage, suspect) = (seen.shortage.take(), seen.suspect);
-        let proof = (seen.other_server.map(exchange::other_server))
-            .or(operation.map(|name| exchange::despite_cut(name, suspect)))
+        let (seen, mut operation) = (mem::take(&mut *self.seen.lock()), None);
+        self.seen.lock().suspect = seen.suspect;
+        if seen.can_test && self.pool.state().broken.is_none() {
+            operation = self.pool.succeed_despite(cut).await;
+            run.properties().ignore(Vec::new());
+        }
+        let other_server = seen.other_server.map(exchange::other_server);
+        let proof = (operation.map(|name| exchange::despite_cut(name, seen.suspect)))
+            .or(other_server.clone().filter(|_| !seen.is_weak))
             .or(seen.is_uniform.then(exchange::uniform));
         if let Some(proof) = proof {
             // The history is not that of the machines, so no anomaly counts either.
             self.pool.state().broken.get_or_insert(proof);
-        } else if let Some(shortage) = shortage {
-            self.run.report(shortage);
+        } else if let Some(evidence) = other_server.or(seen.shortage) {
+            run.report(evidence);
         }
     }
 

@@ -109,6 +109,13 @@ async fn examine(
     if checked.verdict.validity == Validity::Invalid {
         state.doubt_violation();
     }
+    if let Some(bypass) = &mut state.broken
+        && bypass.code == Code::NothingTested
+        && checked.verdict.validity == Validity::Invalid
+    {
+        let anomaly = &checked.verdict.reason;
+        (bypass.details).push(format!("so this does not count as a failure: {anomaly}"));
+    }
     let mut evidence = Vec::from_iter(state.broken.iter().chain(&state.died).cloned());
     if let Some(broken) = &state.broken {
         checked = HistoryVerdict::unknown(broken.message.clone()).into();

@@ -239,7 +239,7 @@ mod tests {
                 has_seen_machine: true,
                 others,
                 backends,
-                uses_forward: false,
+                ..Usage::default()
             };
             let models = [DataModel::UniqueIds, DataModel::Custom, DataModel::Register];
             let found = models.map(|model| {

@@ -92,7 +92,8 @@ fn a_client_that_goes_on_to_a_server_on_the_host_does_not_pass() {
     let said = test.expect("test . --time 5s", 3, &remark);
     assert!(said.contains("cut off from all machines"), "{said}");
     // The violation ends the faults after a few brief connections.
-    run(TOPOLOGY, &format!("{redirect}; values.clear()"), 3, &rule);
+    let said = run(TOPOLOGY, &format!("{redirect}; values.clear()"), 3, &rule);
+    assert!(said.contains("does not count as a failure"), "{said}");
     assert!(server.wait().unwrap().success());
 }
 
@@ -107,7 +108,11 @@ fn a_client_that_talks_to_the_machines_must_also_depend_on_them() {
             return lambda text: (server.write(f"{text}\n".encode()), server.readline())
         def chat(ask):
             for number in itertools.count(): ask(number)
-        ask = connect()
+        def complain():
+            with open(os.environ["ANTITHESIS_SDK_LOCAL_OUTPUT"], "a") as file:
+                print(json.dumps({"antithesis_assert": {"assert_type": "reachability", "display_type": "Unreachable",
+                    "id": "cut", "message": "cut", "hit": True, "must_hit": False, "condition": False}}), file=file)
+        ask, is_new = connect(), value["client"] == 1
         OPEN
     elif f == "generate":
         count += 1
@@ -121,22 +126,27 @@ fn a_client_that_talks_to_the_machines_must_also_depend_on_them() {
     );
     let chat = "threading.Thread(target=chat, args=[connect()], daemon=True).start()";
     let (cut, test) = ("succeeded while the clients were cut", Test::new(&echo, ""));
-    let cache = "f == 'read' and key in values or ask(line.strip())";
+    // Only the client of the cut asserts, which must not count.
+    let cache =
+        "is_new and key != 'k0' and complain(); f == 'read' and key in values or ask(line.strip())";
+    let (writes, local) = ("f == 'read' or ask(count)", "'register', reads = 'local'");
     for (kind, open, work, code, words) in [
-        ("register", chat, cache, 0, "passed"),
-        ("register", chat, "pass", 3, cut),
-        ("register", "pass", "ask('PING')", 3, "same few requests"),
-        ("register", "ask(0)", "f == 'read' or ask(count)", 3, cut),
+        ("'register'", chat, cache, 0, "passed"),
+        ("'register'", chat, "pass", 3, cut),
+        ("'register'", "pass", "ask('PING')", 3, "same few requests"),
+        ("'register'", "ask(0)", writes, 3, cut),
+        // A subscription may serve such reads.
+        (local, "ask(0)", writes, 0, "passed"),
         (
-            "unique-ids",
+            "'unique-ids'",
             "pass",
             "count % 20 == 1 and ask(0)",
             0,
             "passed",
         ),
-        ("unique-ids", chat, "pass", 3, cut),
+        ("'unique-ids'", chat, "pass", 3, cut),
     ] {
-        let topology = echo.replace("register", kind);
+        let topology = echo.replace(r#""register""#, kind);
         fs::write(test.0.path().join("topology.toml"), topology).unwrap();
         let client = client.replace("OPEN", open).replace("BUG", work);
         test.write("client.py", &client);
