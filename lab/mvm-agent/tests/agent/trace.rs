@@ -135,7 +135,7 @@ poll.register(0, select.EPOLLIN); wanted = struct.pack('Q120x', 1 << signal.SIGU
 #[test]
 fn a_blocked_send_is_not_cut_short() {
     let program = "near, far = socket.socketpair()
-if not os.fork(): input(); far.recv(4 << 20, socket.MSG_WAITALL); os._exit(0)
+if not os.fork(): near.close(); input(); far.recv(4 << 20, socket.MSG_WAITALL); os._exit(0)
 print(); print(near.send(bytes(4 << 20))); near.close(); os.wait()";
     let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(program, Value::Null);
     let report = report();
