@@ -5,11 +5,9 @@
 
 use std::{collections::HashSet, mem, sync::Arc};
 
-use mvm_check_core::operations::Value;
 use mvm_lab_core::machine::PortCounter;
 
 use super::ClientPool;
-use crate::generator::Invocation;
 
 /// With fewer distinct changes, their keys and values may fit into a few distinct transfers. Further
 /// ones than the second number are not counted.
@@ -22,7 +20,7 @@ pub(crate) struct Meter {
     transfers: Transfers,
     /// The uncertain transfers when the last request of the lab had ended.
     settled: u64,
-    /// The acknowledged changes with a value.
+    /// The distinct acknowledged changes.
     changes: HashSet<String>,
 }
 
@@ -58,23 +56,24 @@ impl Meter {
         self.transfers
     }
 
-    pub(super) fn add_change(&mut self, change: &Invocation) {
-        if self.changes.len() < DISTINCT_CHANGES[1] && change.value != Value::Nil {
-            self.changes.insert(change.line());
+    /// Takes a description of all that an acknowledged change has told a server, or got from it.
+    pub(super) fn add_change(&mut self, change: impl FnOnce() -> String) {
+        if self.changes.len() < DISTINCT_CHANGES[1] {
+            self.changes.insert(change());
         }
     }
 
-    /// Returns whether the requests since the last call were too uniform to carry the changes of so
-    /// many clients. A proxy may join one change of each into a request.
-    pub(crate) fn take_uniformity(&mut self, clients: u16) -> bool {
-        let distinct = self.ports.iter().map(|port| port.take_distinct_requests());
-        let used = Vec::from_iter(distinct.filter(|count| *count > 0));
+    /// Returns whether the requests, and whether the replies, since the last call were too uniform
+    /// to carry the changes of so many clients. A proxy may join one change of each.
+    pub(crate) fn take_uniformity(&mut self, clients: u16) -> [bool; 2] {
+        let distinct = self.ports.iter().map(|port| port.take_distinct());
+        let used = Vec::from_iter(distinct.filter(|[requests, _]| *requests > 0));
         let capacity = used.len() * PortCounter::DISTINCT_MAX * usize::from(clients);
-        mem::take(&mut self.changes).len() >= capacity.max(DISTINCT_CHANGES[0])
-            && used
-                .iter()
-                .max()
-                .is_some_and(|most| *most < PortCounter::DISTINCT_MAX)
+        let are_many = mem::take(&mut self.changes).len() >= capacity.max(DISTINCT_CHANGES[0]);
+        [0, 1].map(|direction| {
+            let most = used.iter().map(|counts| counts[direction]).max();
+            are_many && most.is_some_and(|most| most < PortCounter::DISTINCT_MAX)
+        })
     }
 
     /// Returns a mark for [`Meter::is_quiet_since`].
@@ -139,7 +138,6 @@ mod tests {
 
     #[test]
     fn a_few_distinct_requests_cannot_carry_many_distinct_changes() {
-        use mvm_check_core::operations::Function;
         let ports = Vec::from_iter((0..20).map(|_| Arc::<PortCounter>::default()));
         let mut meter = Meter::new(ports.clone());
         // Each case has 500 changes and requests, of which so many are distinct.
@@ -151,14 +149,13 @@ mod tests {
             ("batches for many ports", 500, 5, 20, 6, false),
         ] {
             for number in 0..500 {
-                let value = Value::Int(number % values);
-                meter.add_change(&Invocation::new(Function::Add, None, value));
+                meter.add_change(|| (number % values).to_string());
                 for port in &ports[..used] {
                     port.add(&i64::to_le_bytes(number % requests), true);
-                    port.add(&number.to_le_bytes(), false);
+                    port.add(&i64::to_le_bytes(number), false);
                 }
             }
-            assert_eq!(meter.take_uniformity(clients), expected, "{case}");
+            assert_eq!(meter.take_uniformity(clients), [expected, false], "{case}");
         }
     }
 }

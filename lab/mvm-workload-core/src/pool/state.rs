@@ -116,6 +116,8 @@ pub(super) struct PendingOperation {
     pub(super) invocation: Invocation,
     began: Instant,
     meter_mark: u64,
+    /// The number of all transfers before it.
+    transfers: u64,
     is_final: bool,
     machine: Option<String>,
 }
@@ -143,6 +145,8 @@ pub(crate) struct PoolState {
     pub(crate) acknowledged_changes: u64,
     /// The same, except those that uncertain transfers may have served.
     pub(crate) metered_changes: u64,
+    /// The number of reads that have succeeded while no port had a transfer.
+    pub(crate) cached_reads: u64,
     /// The shortest times of an acknowledged change, and of a client's start.
     pub(super) quickest_change: Duration,
     pub(super) quickest_start: Duration,
@@ -249,6 +253,7 @@ impl PoolState {
             meter: Meter::default(),
             acknowledged_changes: 0,
             metered_changes: 0,
+            cached_reads: 0,
             quickest_change: super::OPERATION_TIMEOUT,
             quickest_start: super::launcher::OPEN_TIMEOUT,
             has_one_server: machines == 1,
@@ -304,6 +309,7 @@ impl PoolState {
             invocation,
             began,
             meter_mark: self.meter.mark(),
+            transfers: self.meter.read().total(),
             is_final,
             machine,
         })
@@ -490,8 +496,18 @@ impl PoolState {
             *last = (*last).max(*began);
             self.acknowledged_changes += 1;
             self.quickest_change = self.quickest_change.min(began.elapsed());
-            self.meter.add_change(invocation);
+            match invocation.function {
+                // One lock may stand for all keys.
+                Function::Acquire | Function::Release => {}
+                _ if self.generator.model.reads_change => {
+                    self.meter.add_change(|| answer.value.to_string())
+                }
+                _ => self.meter.add_change(|| invocation.line()),
+            }
             self.metered_changes += u64::from(self.meter.is_quiet_since(open.meter_mark));
+        }
+        if kind == Kind::Ok && is_certain_read && !is_change && !self.generator.is_stream() {
+            self.cached_reads += u64::from(self.meter.read().total() == open.transfers);
         }
         self.coverage
             .count_operation(name, kind, is_unsupported(answer));

@@ -1,11 +1,12 @@
 //! Finds clients whose operations bypass the machines, and so all faults: by their traffic during
 //! the faults, by their connections to other servers, and by a cut after the history.
 
-use std::{io, mem, net::SocketAddr};
+use std::{io, net::SocketAddr};
 
 use mvm_lab_core::{machine::Lost, scenario::Run};
+use mvm_text::counted;
 use mvm_topology::ClientPlan;
-use mvm_verdict::{Evidence, Level};
+use mvm_verdict::{Code, Evidence, Level};
 use parking_lot::Mutex;
 
 use super::exchange::{self, Exchange};
@@ -64,6 +65,9 @@ impl<'a> BypassCheck<'a> {
         let (mut seen, spec) = (self.seen.lock(), self.spec);
         let now = self.exchange();
         seen.shortage = now.bypass_since(seen.before_faults, spec.clients, spec.model.kind);
+        // The rule for connections also covers a missing reservation.
+        seen.shortage
+            .take_if(|it| it.code != Code::NothingTested && self.is_allowed());
     }
 
     /// Ends the watch of the connections. The clients must still work, since a short run needs
@@ -76,9 +80,11 @@ impl<'a> BypassCheck<'a> {
         seen.is_weak = usage.is_vague || spec.model.may_reserve();
         seen.can_test = self.applies() && !usage.uses_forward;
         seen.suspect = exchange::suspect(&usage);
-        seen.is_uniform = seen.can_test
-            && !spec.model.may_reserve()
-            && self.pool.state().meter.take_uniformity(spec.clients);
+        let [requests, replies] = self.pool.state().meter.take_uniformity(spec.clients);
+        // Equal requests may get new ids, and a few of them may renew a lease.
+        let may_reserve =
+            spec.model.may_reserve() && !(replies && now.has_request_for_each(seen.before_faults));
+        seen.is_uniform = seen.can_test && requests && !may_reserve;
     }
 
     /// Runs the control experiment once the work has ended, and reports all evidence.
@@ -89,12 +95,12 @@ impl<'a> BypassCheck<'a> {
             run.properties().ignore(launcher.assertion_sources());
             Vec::from_iter(run.machines().map(|it| it.cut_clients(Lost::Requests)))
         };
-        let (seen, mut operation) = (mem::take(&mut *self.seen.lock()), None);
-        self.seen.lock().suspect = seen.suspect;
-        if seen.can_test && self.pool.state().broken.is_none() {
+        let (can_test, mut operation) = (self.seen.lock().can_test, None);
+        if can_test && self.pool.state().broken.is_none() {
             operation = self.pool.succeed_despite(cut).await;
             run.properties().ignore(Vec::new());
         }
+        let mut seen = self.seen.lock();
         let other_server = seen.other_server.map(exchange::other_server);
         let proof = (operation.map(|name| exchange::despite_cut(name, seen.suspect)))
             .or(other_server.clone().filter(|_| !seen.is_weak))
@@ -102,22 +108,32 @@ impl<'a> BypassCheck<'a> {
         if let Some(proof) = proof {
             // The history is not that of the machines, so no anomaly counts either.
             self.pool.state().broken.get_or_insert(proof);
-        } else if let Some(evidence) = other_server.or(seen.shortage) {
+        } else if let Some(evidence) = other_server.or(seen.shortage.take()) {
             run.report(evidence);
         }
     }
 
-    /// Names another server that may explain an anomaly, if there is one.
+    /// Names the traits of the clients that may explain an anomaly.
     pub(super) fn remark_on_anomaly(&self) {
-        if let Some(address) = self.seen.lock().suspect {
+        let (seen, cached) = (self.seen.lock(), self.pool.state().cached_reads);
+        if let Some(address) = seen.suspect {
             self.run.remark(exchange::possible_cause(address));
+        }
+        if seen.can_test && cached > 0 {
+            self.run.remark(format!(
+                "{} succeeded without a request to a machine; a cache in the client may be the cause",
+                counted(cached, "read", "reads")
+            ));
         }
     }
 
     /// Built-in clients use only the machines.
     fn applies(&self) -> bool {
-        matches!(self.spec.client.client, ClientPlan::Program(_))
-            && self.run.level(&exchange::bypassed()) != Level::Allow
+        matches!(self.spec.client.client, ClientPlan::Program(_)) && !self.is_allowed()
+    }
+
+    fn is_allowed(&self) -> bool {
+        self.run.level(&exchange::bypassed()) == Level::Allow
     }
 
     fn exchange(&self) -> Exchange {

@@ -53,14 +53,20 @@ impl Exchange {
         let changes = changes.saturating_sub(clients.into());
         let transfers = self.transfers.certain - before.transfers.certain;
         let is_silent = self.transfers.total() == 0 && self.operations > 0;
-        let why = match changes_per_transfer(model) {
-            _ if is_silent => BYPASSED,
-            Some(most) if changes > most * transfers => BYPASSED,
-            // The only reservation may be an uncertain transfer.
-            None if changes > 0 && self.transfers.total() == before.transfers.total() => RESERVED,
-            _ => return None,
-        };
-        Some(nothing_tested(why))
+        match changes_per_transfer(model) {
+            _ if is_silent => Some(bypassed()),
+            Some(most) if changes > most * transfers => Some(bypassed()),
+            // The only reservation may be an uncertain transfer. Another episode may have one.
+            None if changes > 0 && self.transfers.total() == before.transfers.total() => {
+                Some(Evidence::new(Code::MissingOperation, RESERVED).about("reservation"))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns whether there was about a request, with its reply, for each change since `before`.
+    pub(super) const fn has_request_for_each(self, before: Exchange) -> bool {
+        self.transfers.certain - before.transfers.certain >= self.changes - before.changes
     }
 
     /// Returns the busiest other server, if those can have served the changes since `before`.
@@ -130,7 +136,8 @@ pub(super) fn despite_cut(operation: &str, suspect: Option<SocketAddr>) -> Evide
     let suspect = suspect.map_or_default(|address| format!("; {}", possible_cause(address)));
     nothing_tested(format!(
         "{} succeeded while the clients were cut off from all machines, so no fault reaches its \
-         data; a client must use the addresses that it gets in \"open\", and wait for replies{suspect}",
+         data; a client must use the addresses that it gets in \"open\", not a store or cache on \
+         the host, and wait for replies{suspect}",
         quoted(operation)
     ))
 }

@@ -130,6 +130,7 @@ fn a_client_that_talks_to_the_machines_must_also_depend_on_them() {
     let cache =
         "is_new and key != 'k0' and complain(); f == 'read' and key in values or ask(line.strip())";
     let (writes, local) = ("f == 'read' or ask(count)", "'register', reads = 'local'");
+    let stale = "f == 'read' and key in values and answer.update(value=None) is None or ask(count)";
     for (kind, open, work, code, words) in [
         ("'register'", chat, cache, 0, "passed"),
         ("'register'", chat, "pass", 3, cut),
@@ -145,6 +146,14 @@ fn a_client_that_talks_to_the_machines_must_also_depend_on_them() {
             "passed",
         ),
         ("'unique-ids'", chat, "pass", 3, cut),
+        (
+            "'unique-ids'",
+            "pass",
+            "ask('PING')",
+            3,
+            "same few requests",
+        ),
+        ("'register'", "pass", stale, 1, "a cache in the client"),
     ] {
         let topology = echo.replace(r#""register""#, kind);
         fs::write(test.0.path().join("topology.toml"), topology).unwrap();

@@ -13,22 +13,22 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub struct PortCounter {
     transfers: AtomicU64,
-    /// The hashes of transfers to the server.
-    requests: Mutex<BTreeSet<u64>>,
+    /// The hashes of requests and of replies.
+    distinct: Mutex<[BTreeSet<u64>; 2]>,
 }
 
 impl PortCounter {
-    /// Further distinct requests are not counted.
+    /// Further distinct transfers in one direction are not counted.
     pub const DISTINCT_MAX: usize = 10;
 
     /// Counts a transfer, to the server if it `is_request`.
     pub fn add(&self, bytes: &[u8], is_request: bool) {
         self.transfers.fetch_add(1, Ordering::Relaxed);
-        let mut requests = self.requests.lock();
-        if is_request && requests.len() < Self::DISTINCT_MAX {
+        let hashes = &mut self.distinct.lock()[usize::from(!is_request)];
+        if hashes.len() < Self::DISTINCT_MAX {
             let mut hasher = DefaultHasher::new();
             hasher.write(bytes);
-            requests.insert(hasher.finish());
+            hashes.insert(hasher.finish());
         }
     }
 
@@ -37,8 +37,8 @@ impl PortCounter {
         self.transfers.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of distinct transfers to the server since the last call.
-    pub fn take_distinct_requests(&self) -> usize {
-        mem::take(&mut *self.requests.lock()).len()
+    /// Returns the numbers of distinct requests and replies since the last call.
+    pub fn take_distinct(&self) -> [usize; 2] {
+        mem::take(&mut *self.distinct.lock()).map(|hashes| hashes.len())
     }
 }

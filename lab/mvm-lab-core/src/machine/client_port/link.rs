@@ -166,7 +166,7 @@ mod tests {
             assert!(send(b"").await.unwrap().is_err());
             drop(relaying);
             assert_eq!(total.transfers(), 4);
-            assert_eq!(total.take_distinct_requests(), expected[0].len());
+            assert_eq!(total.take_distinct(), expected.map(str::len));
             for (mut end, expected) in [server, client].into_iter().zip(expected) {
                 let mut received = String::new();
                 end.read_to_string(&mut received).await.unwrap();
