@@ -2,7 +2,6 @@
 
 use std::fs::OpenOptions;
 use std::io;
-use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
@@ -11,12 +10,11 @@ use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process_group};
 
 use super::launch::{self, Launch};
+use super::output::Output;
 use super::services::Services;
 use super::sys::{self, Leads};
 use super::work::{Input, InputQueue, Kind, Outlet, Progress, Work, failure};
-use crate::protocol::{
-    DATA_BYTES_MAX, ExitStatus, Failure, Lane, Lifetime, Reply, Run, StdinSource, ToHost,
-};
+use crate::protocol::{ExitStatus, Failure, Lane, Lifetime, Reply, Run, StdinSource, ToHost};
 
 /// How soon a killed command is looked at again while the host has not made room for its last output.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(10);
@@ -39,7 +37,7 @@ pub(super) struct CommandWork {
     over: bool,
     stdin: Option<OwnedFd>,
     pending: InputQueue,
-    outputs: [(Lane, Option<OwnedFd>); 2],
+    outputs: [(Lane, Option<Output>); 2],
 }
 
 /// What starting a command made of it.
@@ -60,8 +58,8 @@ pub(super) fn begin(run: &Run, base: &[(&str, &str)]) -> Result<Begun, Failure> 
     let start = |stdout, stderr| launch.start(Leads::Group, &[their_stdin, stdout, stderr]);
     match &run.lifetime {
         Lifetime::Stream => {
-            let (stdout, their_stdout) = launch::output().map_err(failed)?;
-            let (stderr, their_stderr) = launch::output().map_err(failed)?;
+            let (stdout, their_stdout) = Output::open().map_err(failed)?;
+            let (stderr, their_stderr) = Output::open().map_err(failed)?;
             let leader = start(their_stdout, their_stderr).map_err(failed)?;
             let work = CommandWork::new(leader, stdin, [stdout, stderr]);
             Ok(Begun::Attached(work))
@@ -96,7 +94,7 @@ fn open_output(path: &str) -> Result<(OwnedFd, OwnedFd), Failure> {
 
 impl CommandWork {
     /// `outputs` are its standard output and error.
-    fn new(leader: Pid, stdin: Option<OwnedFd>, outputs: [OwnedFd; 2]) -> Self {
+    fn new(leader: Pid, stdin: Option<OwnedFd>, outputs: [Output; 2]) -> Self {
         let [stdout, stderr] = outputs.map(Some);
         let now = Instant::now();
         let announce_at = match stdin {
@@ -141,7 +139,6 @@ impl CommandWork {
 
     /// Sends one piece of each output; all there is once the command was killed.
     fn read_outputs(&mut self, outlet: &mut Outlet<'_>) {
-        let mut buffer = [MaybeUninit::uninit(); DATA_BYTES_MAX];
         let settled = self.is_settled();
         for (lane, output) in &mut self.outputs {
             while let Some(pipe) = output {
@@ -149,10 +146,10 @@ impl CommandWork {
                 if room == 0 {
                     return;
                 }
-                match rustix::io::read(&*pipe, &mut buffer[..room]) {
-                    Ok((read, _)) if !read.is_empty() => {
+                match pipe.read(room) {
+                    Ok(read) if !read.is_empty() => {
                         announce(&mut self.announce_at, outlet);
-                        outlet.data(*lane, read);
+                        outlet.data(*lane, &read);
                     }
                     Err(Errno::INTR) => continue,
                     Err(Errno::AGAIN) if !settled => {}

@@ -204,16 +204,9 @@ pub(super) fn input() -> io::Result<(OwnedFd, OwnedFd)> {
     Ok((ours, theirs))
 }
 
-/// What a program writes to: our end, which does not block, and its own.
-pub(super) fn output() -> io::Result<(OwnedFd, OwnedFd)> {
-    let (ours, theirs) = pipe_for_any_user()?;
-    ioctl_fionbio(&ours, true)?;
-    Ok((ours, theirs))
-}
-
 /// A pipe that a program can still open as `/dev/stdout` or the like after it has changed its user. Only processes that may
 /// inspect one of its holders can reach it.
-fn pipe_for_any_user() -> io::Result<(OwnedFd, OwnedFd)> {
+pub(super) fn pipe_for_any_user() -> io::Result<(OwnedFd, OwnedFd)> {
     let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
     fchmod(&reader, Mode::from_raw_mode(0o666))?;
     Ok((reader, writer))

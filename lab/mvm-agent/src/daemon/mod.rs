@@ -35,6 +35,7 @@ mod netlink;
 mod network;
 mod new_root;
 mod outbox;
+mod output;
 mod port;
 mod pressure;
 mod release;

@@ -8,8 +8,6 @@
 //! service ends with its first process, and signals still reach the rest of its group. Starting a
 //! service of the same name kills that rest; followers still get all of the old output.
 
-use std::mem::MaybeUninit;
-use std::os::fd::OwnedFd;
 use std::time::Instant;
 
 use rustix::event::{PollFd, PollFlags};
@@ -20,6 +18,7 @@ use super::backlog::Backlog;
 use super::container;
 use super::fault::{buffered_output, trace};
 use super::launch::{self, Launch};
+use super::output::Output;
 use super::sys::{self, Leads};
 use super::work::{failure, refusal};
 use crate::container::RUN;
@@ -60,7 +59,7 @@ struct Service {
     group_gone: bool,
     status: Option<ExitStatus>,
     /// The end of the pipe that the service writes to; absent once nobody has the other end.
-    output: Option<OwnedFd>,
+    output: Option<Output>,
     /// All that the leader wrote is in the backlog: its pipe was found empty after its end.
     drained: bool,
     backlog: Backlog,
@@ -285,16 +284,15 @@ impl Service {
     }
 
     fn read(&mut self, room: usize) {
-        let Some(output) = &self.output else {
+        let Some(output) = &mut self.output else {
             self.drained = self.status.is_some();
             return;
         };
         if room == 0 {
             return;
         }
-        let mut buffer = [MaybeUninit::uninit(); READ_BYTES];
-        match rustix::io::read(output, &mut buffer[..room.min(READ_BYTES)]) {
-            Ok((read, _)) if !read.is_empty() => self.backlog.push(read),
+        match output.read(room.min(READ_BYTES)) {
+            Ok(read) if !read.is_empty() => self.backlog.push(&read),
             Err(Errno::INTR) => {}
             // Others of the group may still write; what the leader wrote is all here.
             Err(Errno::AGAIN) => self.drained = self.status.is_some(),
@@ -313,10 +311,10 @@ impl Drop for Service {
 }
 
 /// Starts the process with both outputs in one pipe, and returns its leader and our end of the pipe.
-fn launch(program: &Program, base: &[(&str, &str)]) -> Result<(Pid, OwnedFd), Failure> {
+fn launch(program: &Program, base: &[(&str, &str)]) -> Result<(Pid, Output), Failure> {
     let launch = Launch::new(program, base)?;
     let start = || {
-        let (output, theirs) = launch::output()?;
+        let (output, theirs) = Output::open()?;
         let streams = [launch::nothing()?, theirs.try_clone()?, theirs];
         Ok((launch.start(Leads::Group, &streams)?, output))
     };

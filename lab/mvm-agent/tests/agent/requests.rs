@@ -126,6 +126,29 @@ async fn a_timeout_kills_the_whole_process_group() {
 }
 
 #[tokio::test]
+async fn a_writer_that_locks_its_pipe_does_not_hold_up_the_agent() {
+    // It holds the lock of its output until its input arrives, with or without data in the pipe.
+    let program = "import os, socket, sys, threading
+near, far = socket.socketpair()
+threading.Thread(target=lambda: (far.send(input().encode() + b'\\n'), far.close())).start()
+os.write(2, b'begun\\n'); far.send(sys.argv[1].encode())
+while os.sendfile(1, near.fileno(), None, 100): pass";
+    let guest = Guest::start();
+    let agent = guest.connect().await.unwrap();
+    for first in ["", "first "] {
+        let command = agent.command("python3").args(["-c", program, first]);
+        let mut running = command.stdin_piped().spawn().await.unwrap();
+        let mut input = running.take_stdin().unwrap();
+        while !matches!(running.next_event().await.unwrap(), Some(Event::Stderr(_))) {}
+        for _ in 0..200 {
+            agent.ping(HANG).await.unwrap();
+        }
+        input.write_all(b"last\n").await.unwrap();
+        assert_eq!(line(&mut running).await.trim(), format!("{first}last"));
+    }
+}
+
+#[tokio::test]
 async fn dropping_a_command_kills_it() {
     let guest = Guest::start();
     let agent = guest.connect().await.unwrap();
