@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, Write};
+use std::mem;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -17,7 +18,7 @@ use rustix::buffer::spare_capacity;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, ioctl_fionbio};
 
-use super::launch;
+use super::{launch, share};
 
 /// After this wait for one read, its thread relays that pipe for good.
 const READ_TIME: Duration = Duration::from_secs(1);
@@ -30,26 +31,27 @@ thread_local! {
 #[derive(Debug)]
 pub(super) struct Output {
     pipe: Arc<OwnedFd>,
-    /// Whether the only writer is a thread of ours.
-    is_relayed: bool,
+    /// The program's own pipe, if a thread relays it to `pipe`.
+    source: Option<Arc<OwnedFd>>,
 }
 
 impl Output {
     /// Also returns the program's end.
     pub(super) fn open() -> io::Result<(Output, OwnedFd)> {
-        let (ours, theirs) = launch::pipe_for_any_user()?;
-        ioctl_fionbio(&ours, true)?;
-        let (pipe, is_relayed) = (Arc::new(ours), false);
-        Ok((Output { pipe, is_relayed }, theirs))
+        let ((pipe, theirs), source) = (open_pipe()?, None);
+        Ok((Output { pipe, source }, theirs))
     }
 
     /// Returns nothing at the end, and `AGAIN` if there is nothing yet.
     pub(super) fn read(&mut self, bytes_max: usize) -> Result<Vec<u8>, Errno> {
-        let events = events(&self.pipe, Some(&Timespec::default()))?;
+        // The last output of a program that has ended may be on its way.
+        let has_ended = self.source.as_deref().is_some_and(lacks_writers);
+        let wait = if has_ended { READ_TIME } else { Duration::ZERO };
+        let events = events(&self.pipe, Some(wait))?;
         if events.is_empty() {
             return Err(Errno::AGAIN);
         }
-        let may_be_locked = !self.is_relayed && !events.contains(PollFlags::HUP);
+        let may_be_locked = self.source.is_none() && !events.contains(PollFlags::HUP);
         let reader = may_be_locked.then(|| READER.take().or_else(Reader::start));
         let Some(reader) = reader.flatten() else {
             return read(&self.pipe, bytes_max);
@@ -60,11 +62,24 @@ impl Output {
                 READER.set(Some(reader));
                 return result;
             }
-            if let Ok((relayed, writer)) = Output::open() {
+            if let Ok((relayed, writer)) = open_pipe() {
                 let _ = reader.relay.send(writer.into());
-                (self.pipe, self.is_relayed) = (relayed.pipe, true);
+                self.source = Some(mem::replace(&mut self.pipe, relayed));
                 return Err(Errno::AGAIN);
             }
+        }
+    }
+}
+
+impl Drop for Output {
+    /// Closing takes the lock too, so a thread waits for it.
+    fn drop(&mut self) {
+        let pipe = self.source.take().unwrap_or_else(|| Arc::clone(&self.pipe));
+        if !lacks_writers(&pipe)
+            && let Ok(none) = launch::nothing()
+        {
+            self.pipe = Arc::new(none);
+            let _ = thread::Builder::new().spawn(move || drop(pipe));
         }
     }
 }
@@ -93,7 +108,7 @@ impl Reader {
                 }
             }
         };
-        thread::Builder::new().spawn(serve).ok()?;
+        share::spawn_with_our_priority(serve).ok()?;
         Some(Reader {
             orders,
             results,
@@ -114,10 +129,21 @@ fn copy(mut result: Result<Vec<u8>, Errno>, from: &OwnedFd, mut to: File) {
     }
 }
 
+fn open_pipe() -> io::Result<(Arc<OwnedFd>, OwnedFd)> {
+    let (reader, writer) = launch::pipe_for_any_user()?;
+    ioctl_fionbio(&reader, true)?;
+    Ok((Arc::new(reader), writer))
+}
+
+fn lacks_writers(pipe: &OwnedFd) -> bool {
+    events(pipe, Some(Duration::ZERO)).is_ok_and(|events| events.contains(PollFlags::HUP))
+}
+
 /// This takes no lock.
-fn events(pipe: &OwnedFd, timeout: Option<&Timespec>) -> Result<PollFlags, Errno> {
+fn events(pipe: &OwnedFd, timeout: Option<Duration>) -> Result<PollFlags, Errno> {
+    let timeout = timeout.and_then(|it| Timespec::try_from(it).ok());
     let mut interest = [PollFd::new(pipe, PollFlags::IN)];
-    poll(&mut interest, timeout).map(|_| interest[0].revents())
+    poll(&mut interest, timeout.as_ref()).map(|_| interest[0].revents())
 }
 
 fn read(pipe: &OwnedFd, bytes_max: usize) -> Result<Vec<u8>, Errno> {

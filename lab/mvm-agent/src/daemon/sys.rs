@@ -113,6 +113,13 @@ pub(super) fn peek_tracee() -> io::Result<(i32, Option<i32>)> {
     wait_id(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT)
 }
 
+/// Returns the signal for which a traced thread is stopped, if that stop was not consumed.
+pub(super) fn stop_signal(thread: i32) -> Option<i32> {
+    let options = libc::WSTOPPED | libc::WNOWAIT | libc::WNOHANG;
+    let (_, stop) = wait_id(libc::P_PID, thread, options).ok()?;
+    stop.filter(|stop| (1..=64).contains(stop))
+}
+
 /// Ends the present wait of this process's first thread with `EINTR`.
 pub(super) fn wake_first_thread() {
     extern "C" fn ignore(_: libc::c_int) {}

@@ -189,3 +189,30 @@ print(c.epoll_wait(poll.fileno(), buffer, 1, -1)); os._exit(0)";
     assert_eq!(line(), "1");
     assert!(tracer.wait().unwrap().success() && server.wait().unwrap().success());
 }
+
+#[test]
+fn a_caught_signal_that_another_thread_takes_still_ends_a_wait() {
+    use rustix::process::{Pid, Signal, kill_process};
+    let program = "poll, buffer = select.epoll(), ctypes.create_string_buffer(64)
+signal.signal(signal.SIGUSR1, lambda *_: None)
+def call():
+    while True: c.getppid()
+print(); input()
+for _ in range(4): threading.Thread(target=call, daemon=True).start()
+for _ in range(10): print(c.epoll_pwait(poll.fileno(), buffer, 1, 20000, None))
+os._exit(0)";
+    let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(program, Value::Null);
+    report();
+    server.stdin.take().unwrap().write_all(b"\n").unwrap();
+    let call = format!("/proc/{}/syscall", server.id());
+    let wait = format!("{} ", libc::SYS_epoll_pwait);
+    for _ in 0..10 {
+        while !std::fs::read_to_string(&call).unwrap().starts_with(&wait) {
+            std::thread::yield_now();
+        }
+        await_state(&server, 'S');
+        kill_process(Pid::from_child(&server), Signal::USR1).unwrap();
+        assert_eq!(line(), "-1");
+    }
+    assert!(tracer.wait().unwrap().success() && server.wait().unwrap().success());
+}

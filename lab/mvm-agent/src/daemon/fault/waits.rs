@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use super::process::{Status, text};
+use super::process::{Status, status_field, text};
 use crate::daemon::sys;
 
 const EINTR: u64 = (libc::EINTR as u64).wrapping_neg();
@@ -49,9 +49,25 @@ fn current_call(thread: i32) -> Vec<u64> {
     fields.split_whitespace().map_while(number).collect()
 }
 
-/// `close` has closed its descriptor, and `rt_sigreturn` returns the result of another call.
+/// `close` has closed its descriptor, and the others return the result of another call.
 const fn can_repeat(number: i64) -> bool {
-    !matches!(number, ..0 | libc::SYS_close | libc::SYS_rt_sigreturn)
+    use libc::{SYS_close as CLOSE, SYS_restart_syscall as RESTART, SYS_rt_sigreturn as RETURN};
+    !matches!(number, ..0 | CLOSE | RESTART | RETURN)
+}
+
+/// Returns whether a thread has a handler for a signal.
+pub(super) fn is_caught(thread: i32, signal: i32) -> bool {
+    signals(thread, "SigCgt:") >> (signal - 1) & 1 == 1
+}
+
+/// Returns whether a handler is about to run, for a signal that the thread could take.
+pub(super) fn has_caught_signal_pending(thread: i32) -> bool {
+    let pending = signals(thread, "SigPnd:") | signals(thread, "ShdPnd:");
+    pending != 0 && pending & !signals(thread, "SigBlk:") & signals(thread, "SigCgt:") != 0
+}
+
+fn signals(thread: i32, key: &str) -> u64 {
+    u64::from_str_radix(&status_field(thread, key), 16).unwrap_or(0)
 }
 
 /// Has a thread repeat a call whose exit it is stopped at with `EINTR`, unless a handler runs. A
@@ -113,15 +129,10 @@ impl Interruption {
     fn rewind(&self, registers: &mut sys::Registers) {
         const NUMBER: usize = 8;
         const COUNTER: usize = 32;
-        let signals = |key| {
-            let set = super::process::status_field(self.thread, key);
-            u64::from_str_radix(&set, 16).unwrap_or(0)
-        };
-        let pending = (signals("SigPnd:") | signals("ShdPnd:")) & !signals("SigBlk:");
         if let [number, first, .., counter] = self.call[..]
             && [registers[NUMBER], registers[COUNTER]] == [number, counter]
             && can_repeat(number.cast_signed())
-            && pending & signals("SigCgt:") == 0
+            && !has_caught_signal_pending(self.thread)
         {
             (registers[RESULT], registers[COUNTER]) = (first, counter - 4);
         }

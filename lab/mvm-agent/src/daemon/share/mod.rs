@@ -120,9 +120,11 @@ fn mount_and_relay() -> io::Result<Share> {
     Ok(Share { relay, desk })
 }
 
-/// A new thread has the usual priority (`sys::step_back`), but files must respond however busy the
-/// machine is.
-fn spawn_with_our_priority(work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+/// A new thread has the usual priority (`sys::step_back`), but files and outputs must be served
+/// however busy the machine is.
+pub(super) fn spawn_with_our_priority(
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
     let niceness = getpriority_process(None)?;
     std::thread::Builder::new().spawn(move || {
         let _ = setpriority_process(None, niceness);

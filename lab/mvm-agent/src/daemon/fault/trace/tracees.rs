@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use super::scope::{Role, Scope};
-use crate::daemon::fault::process::status_field;
+use crate::daemon::fault::process::thread_ids;
 use crate::daemon::fault::waits::{self, Interruption};
 use crate::daemon::sys::{self, CallStop, Resume};
 
@@ -16,8 +16,9 @@ pub(super) struct Tracees {
     roles: BTreeMap<i32, Role>,
     /// Of the threads that have not stopped yet.
     interruptions: BTreeMap<i32, Interruption>,
-    /// The number of the call that each thread is in.
-    calls: BTreeMap<i32, i64>,
+    /// The number of the call that each thread is in, and whether its process has run a handler
+    /// since.
+    calls: BTreeMap<i32, (i64, bool)>,
     held: Vec<i32>,
 }
 
@@ -44,8 +45,12 @@ impl Tracees {
     pub(super) fn call_stop(&mut self, thread: i32) -> Option<CallStop> {
         let stop = sys::call_stop(thread);
         match (&stop, self.calls.remove(&thread)) {
-            (Some(CallStop::Entry(number, _)), _) => _ = self.calls.insert(thread, *number),
-            (Some(CallStop::Interrupted), Some(number)) => waits::repeat_call(thread, number),
+            (Some(CallStop::Entry(number, _)), _) => {
+                _ = self.calls.insert(thread, (*number, false))
+            }
+            (Some(CallStop::Interrupted), Some((number, false))) if !is_handler_due(thread) => {
+                waits::repeat_call(thread, number);
+            }
             _ => {}
         }
         stop
@@ -67,6 +72,12 @@ impl Tracees {
         }
         if let Some(interruption) = self.interruptions.remove(&thread) {
             interruption.repeat_call();
+        }
+        // The signal may have woken another thread, which must then get its `EINTR`.
+        if event == 0 && waits::is_caught(thread, signal) {
+            for sibling in thread_ids(thread) {
+                self.calls.entry(sibling).and_modify(|call| call.1 = true);
+            }
         }
         let role = self.roles.entry(thread);
         let how = match role.or_insert_with(|| self.scope.role_of(thread)) {
@@ -108,9 +119,15 @@ impl Tracees {
     }
 }
 
+/// Returns whether any thread of this one's process is about to run a handler. A signal is pending
+/// until the thread that takes it has stopped.
+fn is_handler_due(thread: i32) -> bool {
+    let mut taken = thread_ids(thread).filter_map(sys::stop_signal);
+    waits::has_caught_signal_pending(thread) || taken.any(|signal| waits::is_caught(thread, signal))
+}
+
 fn is_fatal_trap(thread: i32, signal: i32) -> bool {
     use libc::{SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTRAP};
     matches!(signal, SIGBUS | SIGFPE | SIGILL | SIGSEGV | SIGTRAP)
-        && u64::from_str_radix(&status_field(thread, "SigCgt:"), 16)
-            .is_ok_and(|caught| caught >> (signal - 1) & 1 == 0)
+        && !waits::is_caught(thread, signal)
 }
