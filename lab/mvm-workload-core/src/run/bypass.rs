@@ -13,7 +13,7 @@ use super::exchange::{self, Exchange};
 use crate::{
     connections::{ConnectionWatch, Usage},
     pool::ClientPool,
-    spec::ClientSpec,
+    spec::{ClientSpec, Source},
 };
 
 pub(super) struct BypassCheck<'a> {
@@ -35,10 +35,10 @@ struct Seen {
     suspect: Option<SocketAddr>,
     /// One that may have served the changes.
     other_server: Option<SocketAddr>,
-    /// Whether that rests on too little to doubt an anomaly.
-    is_weak: bool,
     /// Whether the requests cannot have carried the changes.
     is_uniform: bool,
+    /// Whether those two rest on too little to doubt an anomaly.
+    is_weak: bool,
 }
 
 impl<'a> BypassCheck<'a> {
@@ -102,13 +102,19 @@ impl<'a> BypassCheck<'a> {
         }
         let mut seen = self.seen.lock();
         let other_server = seen.other_server.map(exchange::other_server);
-        let proof = (operation.map(|name| exchange::despite_cut(name, seen.suspect)))
-            .or(other_server.clone().filter(|_| !seen.is_weak))
-            .or(seen.is_uniform.then(exchange::uniform));
-        if let Some(proof) = proof {
+        let sign = other_server.or(seen.is_uniform.then(exchange::uniform));
+        let proof = operation.map(|name| exchange::despite_cut(name, seen.suspect));
+        if let Some(proof) = proof.or(sign.clone().filter(|_| !seen.is_weak)) {
             // The history is not that of the machines, so no anomaly counts either.
             self.pool.state().broken.get_or_insert(proof);
-        } else if let Some(evidence) = other_server.or(seen.shortage.take()) {
+        } else if let Some(evidence) = sign.or(seen.shortage.take()) {
+            // Another episode closes this gap, but says nothing about the faults of this one.
+            if evidence.code == Code::MissingOperation
+                && matches!(self.spec.request.source, Source::Hunt(_))
+                && run.level(&evidence) != Level::Allow
+            {
+                self.pool.state().coverage.discount_faults();
+            }
             run.report(evidence);
         }
     }
