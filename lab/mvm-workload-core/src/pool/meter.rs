@@ -9,8 +9,8 @@ use mvm_lab_core::machine::PortCounter;
 
 use super::ClientPool;
 
-/// With fewer distinct changes, their keys and values may fit into a few distinct transfers. Further
-/// ones than the second number are not counted.
+/// With fewer distinct changes, their keys and values may fit into a few distinct transfers. No
+/// more than the second number are counted.
 const DISTINCT_CHANGES: [usize; 2] = [50, 10_000];
 
 #[derive(Default)]
