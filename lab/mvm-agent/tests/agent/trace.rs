@@ -3,8 +3,11 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
+use std::time::Instant;
 
 use serde_json::{Value, json};
+
+use crate::support::HANG;
 
 fn spawn(command: &mut Command) -> (Child, impl FnMut() -> String + use<>) {
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -84,16 +87,25 @@ c = ctypes.CDLL(None, use_errno=True); c.prctl(0x59616d61, os.getppid(), 0, 0, 0
     ]
 }
 
-/// Waits until a process is in a state without a pending signal, or has ended.
-fn await_state(process: &Child, state: char) {
+/// Polls a file of a process in `/proc`.
+fn await_file(process: &Child, name: &str, is_ready: impl Fn(&str) -> bool) {
+    let began = Instant::now();
     loop {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
-        let is_in = |state| status.contains(&format!("State:\t{state}"));
-        if is_in('Z') || is_in(state) && status.contains("ShdPnd:\t0000000000000000") {
+        let text = std::fs::read_to_string(format!("/proc/{}/{name}", process.id())).unwrap();
+        if is_ready(&text) {
             return;
         }
+        assert!(began.elapsed() < HANG, "{name} is still {text}");
         std::thread::yield_now();
     }
+}
+
+/// Waits until a process is in a state without a pending signal, or has ended.
+fn await_state(process: &Child, state: char) {
+    await_file(process, "status", |status| {
+        let is_in = |state| status.contains(&format!("State:\t{state}"));
+        is_in('Z') || is_in(state) && status.contains("ShdPnd:\t0000000000000000")
+    });
 }
 
 #[test]
@@ -191,6 +203,28 @@ print(c.epoll_wait(poll.fileno(), buffer, 1, -1)); os._exit(0)";
 }
 
 #[test]
+fn the_handler_of_another_thread_lets_no_later_signal_interrupt_a_wait() {
+    let program = "poll, buffer = select.epoll(), ctypes.create_string_buffer(64)
+signal.signal(signal.SIGUSR1, lambda *_: None); print(); input()
+def is_waiting():
+    call, state = (open(f'/proc/self/{name}').read() for name in ('syscall', 'status'))
+    return hex(ctypes.addressof(buffer)) in call and 'S (sleeping)' in state
+def notify():
+    for target, number in [(threading.get_ident(), signal.SIGUSR1), (main, signal.SIGCHLD), (main, 0)]:
+        while not is_waiting(): pass
+        signal.pthread_kill(target, number)
+    os.write(near, b'.')
+main, (far, near) = threading.get_ident(), os.pipe(); poll.register(far, select.EPOLLIN)
+threading.Thread(target=notify, daemon=True).start()
+print(c.epoll_wait(poll.fileno(), buffer, 1, 20000)); os._exit(0)";
+    let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(program, Value::Null);
+    report();
+    server.stdin.take().unwrap().write_all(b"\n").unwrap();
+    assert_eq!(line(), "1");
+    assert!(tracer.wait().unwrap().success() && server.wait().unwrap().success());
+}
+
+#[test]
 fn a_caught_signal_that_another_thread_takes_still_ends_a_wait() {
     use rustix::process::{Pid, Signal, kill_process};
     let program = "poll, buffer = select.epoll(), ctypes.create_string_buffer(64)
@@ -204,12 +238,9 @@ os._exit(0)";
     let [(mut server, mut line), (mut tracer, mut report)] = trace_sleeper(program, Value::Null);
     report();
     server.stdin.take().unwrap().write_all(b"\n").unwrap();
-    let call = format!("/proc/{}/syscall", server.id());
     let wait = format!("{} ", libc::SYS_epoll_pwait);
     for _ in 0..10 {
-        while !std::fs::read_to_string(&call).unwrap().starts_with(&wait) {
-            std::thread::yield_now();
-        }
+        await_file(&server, "syscall", |call| call.starts_with(&wait));
         await_state(&server, 'S');
         kill_process(Pid::from_child(&server), Signal::USR1).unwrap();
         assert_eq!(line(), "-1");

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use super::scope::{Role, Scope};
-use crate::daemon::fault::process::thread_ids;
+use crate::daemon::fault::process::{Status, thread_ids};
 use crate::daemon::fault::waits::{self, Interruption};
 use crate::daemon::sys::{self, CallStop, Resume};
 
@@ -16,8 +16,8 @@ pub(super) struct Tracees {
     roles: BTreeMap<i32, Role>,
     /// Of the threads that have not stopped yet.
     interruptions: BTreeMap<i32, Interruption>,
-    /// The number of the call that each thread is in, and whether its process has run a handler
-    /// since.
+    /// The number of the call that each thread is in, and whether a signal with a handler may
+    /// have woken it.
     calls: BTreeMap<i32, (i64, bool)>,
     held: Vec<i32>,
 }
@@ -76,7 +76,9 @@ impl Tracees {
         // The signal may have woken another thread, which must then get its `EINTR`.
         if event == 0 && waits::is_caught(thread, signal) {
             for sibling in thread_ids(thread) {
-                self.calls.entry(sibling).and_modify(|call| call.1 = true);
+                if let Some((_, may_be_woken)) = self.calls.get_mut(&sibling) {
+                    *may_be_woken |= Status::of(sibling).is_none_or(|it| it.state != 'S');
+                }
             }
         }
         let role = self.roles.entry(thread);
