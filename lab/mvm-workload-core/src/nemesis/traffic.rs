@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use mvm_clock::Watched;
+use mvm_lab_core::scenario::Run;
+use mvm_verdict::{Code, Evidence, Level};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::QuietPeriods;
@@ -50,6 +52,19 @@ impl<'a> Traffic<'a> {
             Traffic::Clients(pool) => MutexGuard::map(pool.state(), |state| &mut state.coverage),
             Traffic::Commands(own) => MutexGuard::map(own.coverage.lock(), |coverage| coverage),
         }
+    }
+
+    /// Reports what a run lacks. Another episode of a hunt may supply a missing operation, but says
+    /// nothing about the faults of this one.
+    pub(crate) fn report_gap(self, run: &Run, gap: Evidence, is_episode: bool) {
+        if is_episode && gap.code == Code::MissingOperation && run.level(&gap) != Level::Allow {
+            self.coverage().discount_faults();
+            run.remark(format!(
+                "an episode's faults do not count, as {}",
+                gap.message
+            ));
+        }
+        run.report(gap);
     }
 
     pub(crate) fn leader(self) -> Option<String> {

@@ -7,18 +7,74 @@ use std::{mem, time::Duration};
 
 use futures_util::future::{join, join_all};
 use mvm_check_core::operations::{Function, Value};
-use mvm_clock::timeout;
+use mvm_clock::{Instant, sleep, timeout};
 
-use super::{ClientPool, OPERATION_TIMEOUT, PoolState};
+use super::{ClientFailure, ClientPool, OPERATION_TIMEOUT, PoolState, launcher::OPEN_TIMEOUT};
 use crate::{generator::Invocation, process::ClientProcess, protocol::Completion};
 
-/// Clients get this time, and so many times what they have needed at best.
+/// Clients get this time, and so many times what they have needed on average.
 const PATIENCE: (Duration, u32) = (Duration::from_millis(300), 4);
 /// The number of operations for each client. A `cas` may fail, and a user's operation may be local.
 const OPERATIONS: usize = 20;
 const DRAWS_MAX: usize = 200;
 
+/// The times that clients have needed for one kind of request.
+#[derive(Default)]
+pub(super) struct Times {
+    total: Duration,
+    count: u32,
+}
+
+impl Times {
+    pub(super) fn add(&mut self, time: Duration) {
+        self.total += time;
+        self.count = self.count.saturating_add(1);
+    }
+
+    /// Faults do not delay a client that bypasses them, so its average is what it needs.
+    fn patience(&self) -> Duration {
+        let average = self.total.checked_div(self.count).unwrap_or_default();
+        PATIENCE.0 + average.min(OPERATION_TIMEOUT) * PATIENCE.1
+    }
+}
+
 impl ClientPool<'_> {
+    /// Starts a client that can make changes, if [`ClientPool::run`] has left none and the
+    /// experiment needs one.
+    pub(crate) async fn ensure_writer(&self) -> Result<(), ClientFailure> {
+        let left = Vec::from_iter(self.idle.lock().keys().copied());
+        let [of_left, Some(client)] = [left, self.all_clients()].map(|it| self.best_writer(it))
+        else {
+            return Ok(());
+        };
+        let lacks_changes = |client: usize| self.state().slots[client].lacks_changes();
+        if self.launcher.spec.model.may_reserve()
+            || of_left.is_some_and(|it| lacks_changes(it) == lacks_changes(client))
+        {
+            return Ok(());
+        }
+        let (began, machine) = (Instant::now(), self.launcher.machine_of(client));
+        let program = loop {
+            match self.launcher.open(client, machine).await {
+                Err(_) if began.elapsed() < OPEN_TIMEOUT => sleep(PATIENCE.0).await,
+                opened => break opened?,
+            }
+        };
+        self.idle.lock().insert(client, program);
+        Ok(())
+    }
+
+    fn all_clients(&self) -> Vec<usize> {
+        Vec::from_iter(0..self.state().slots.len())
+    }
+
+    /// Prefers a client that supports the changes, and then the one that was served last.
+    fn best_writer(&self, clients: Vec<usize>) -> Option<usize> {
+        let slots = &self.state().slots;
+        let writers = clients.into_iter().filter(|it| !slots[*it].reads_only);
+        writers.max_by_key(|it| (!slots[*it].lacks_changes(), slots[*it].served))
+    }
+
     /// Returns the name of an operation that has succeeded while the result of `cut` lived. Uses up
     /// the processes that [`ClientPool::run`] has left, which end before the cut does.
     pub(crate) async fn succeed_despite<Cut>(
@@ -26,15 +82,11 @@ impl ClientPool<'_> {
         cut: impl FnOnce() -> Cut,
     ) -> Option<&'static str> {
         let (workers, model) = (mem::take(&mut *self.idle.lock()), &self.launcher.spec.model);
-        let writers = workers
-            .keys()
-            .filter(|it| !self.state().slots[**it].reads_only);
-        let healthy = *writers.max_by_key(|it| self.state().slots[**it].served)?;
+        let healthy = self.best_writer(self.all_clients())?;
         let (number, machine) = (self.launcher.observer(), self.launcher.machine_of(healthy));
         let start = async || self.launcher.open(number, machine).await.ok();
-        let patience = |quickest| (PATIENCE.0 + quickest * PATIENCE.1).min(OPERATION_TIMEOUT);
-        let to_start = patience(self.state().quickest_start);
-        let allowed = patience(self.state().quickest_change);
+        let to_start = self.state().start_times.patience();
+        let allowed = self.state().change_times.patience().min(OPERATION_TIMEOUT);
         let (mut trials, mut of_newcomer) = (Vec::new(), Vec::new());
         for (client, program) in workers.into_iter().filter(|_| !model.may_reserve()) {
             trials.push((program, self.state().draw_changes(client)));
@@ -71,20 +123,20 @@ impl ClientPool<'_> {
         };
         let trials = trials
             .into_iter()
-            .map(|it| timeout(allowed, any_succeeds(it)));
+            .map(|it| timeout(OPERATION_TIMEOUT, any_succeeds(it)));
         let (results, last) = join(join_all(trials), all_succeed).await;
         results.into_iter().find_map(|result| result.ok()?).or(last)
     }
 }
 
-/// Returns `None` if the client has not responded.
+/// Returns `None` if the client has not responded, or may still await a reply.
 async fn succeeds(
     program: &mut ClientProcess,
     call: &Invocation,
     allowed: Duration,
 ) -> Option<bool> {
     let answer = program.ask(&call.line(), allowed).await.ok()?;
-    Some(answer.end == Completion::Ok)
+    (answer.end != Completion::Info).then_some(answer.end == Completion::Ok)
 }
 
 impl PoolState {

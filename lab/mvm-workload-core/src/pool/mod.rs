@@ -478,8 +478,7 @@ impl<'s> ClientPool<'s> {
             }
             match opened {
                 Ok(program) => {
-                    let quickest = &mut self.state().quickest_start;
-                    *quickest = began.elapsed().min(*quickest);
+                    self.state().start_times.add(began.elapsed());
                     return program;
                 }
                 Err(failure) => self.change(|state| state.record_failure(client, failure)),

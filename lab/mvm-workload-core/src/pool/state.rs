@@ -23,6 +23,7 @@ use super::{
     ambiguity::{self, Ambiguities},
     attempts::Attempts,
     backlog::Backlog,
+    control::Times,
     holders::{HoldGuard, Holders},
     launcher::{ClientFailure, is_unsupported},
     meter::Meter,
@@ -98,7 +99,7 @@ impl ClientSlot {
     }
 
     /// Returns whether it lacks the usual change of its workload, as the client of a replica may.
-    fn lacks_changes(&self) -> bool {
+    pub(super) fn lacks_changes(&self) -> bool {
         self.unsupported
             .iter()
             .any(|verb| verb.function != Function::Cas)
@@ -147,9 +148,9 @@ pub(crate) struct PoolState {
     pub(crate) metered_changes: u64,
     /// The number of reads that have succeeded while no port had a transfer.
     pub(crate) cached_reads: u64,
-    /// The shortest times of an acknowledged change, and of a client's start.
-    pub(super) quickest_change: Duration,
-    pub(super) quickest_start: Duration,
+    /// The times of acknowledged changes, and of the clients' starts.
+    pub(super) change_times: Times,
+    pub(super) start_times: Times,
     has_one_server: bool,
     ambiguities: Ambiguities,
     /// The number of open operations, ordinary and final.
@@ -254,8 +255,8 @@ impl PoolState {
             acknowledged_changes: 0,
             metered_changes: 0,
             cached_reads: 0,
-            quickest_change: super::OPERATION_TIMEOUT,
-            quickest_start: super::launcher::OPEN_TIMEOUT,
+            change_times: Times::default(),
+            start_times: Times::default(),
             has_one_server: machines == 1,
             ambiguities: Ambiguities::default(),
             open: [0, 0],
@@ -495,7 +496,7 @@ impl PoolState {
             let last = self.changes.entry(server).or_insert(*began);
             *last = (*last).max(*began);
             self.acknowledged_changes += 1;
-            self.quickest_change = self.quickest_change.min(began.elapsed());
+            self.change_times.add(began.elapsed());
             match invocation.function {
                 // One lock may stand for all keys.
                 Function::Acquire | Function::Release => {}

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::exchange::{self, Exchange};
 use crate::{
     connections::{ConnectionWatch, Usage},
+    nemesis::Traffic,
     pool::ClientPool,
     spec::{ClientSpec, Source},
 };
@@ -29,16 +30,19 @@ struct Seen {
     connections: Option<io::Result<ConnectionWatch>>,
     /// The evidence of too few transfers.
     shortage: Option<Evidence>,
-    /// Whether all of the clients' traffic should pass the ports that the lab counts and cuts.
+    /// Whether the watch has ended, for clients that should use only the ports that the lab cuts.
     can_test: bool,
+    /// Whether they also use a port that a script has forwarded. It leads to a machine, so an
+    /// anomaly counts, but the lab cannot tell what passes it.
+    uses_forward: bool,
     /// A server besides the machines that may explain an anomaly.
     suspect: Option<SocketAddr>,
     /// One that may have served the changes.
     other_server: Option<SocketAddr>,
     /// Whether the requests cannot have carried the changes.
     is_uniform: bool,
-    /// Whether those two rest on too little to doubt an anomaly.
-    is_weak: bool,
+    /// Whether the sockets show too little to doubt an anomaly.
+    is_vague: bool,
 }
 
 impl<'a> BypassCheck<'a> {
@@ -77,18 +81,19 @@ impl<'a> BypassCheck<'a> {
         let (mut seen, spec) = (self.seen.lock(), self.spec);
         let now = self.exchange();
         seen.other_server = now.other_server_since(seen.before_faults, &usage, spec.model.kind);
-        seen.is_weak = usage.is_vague || spec.model.may_reserve();
-        seen.can_test = self.applies() && !usage.uses_forward;
+        seen.is_vague = usage.is_vague;
+        (seen.can_test, seen.uses_forward) = (self.applies(), usage.uses_forward);
         seen.suspect = exchange::suspect(&usage);
         let [requests, replies] = self.pool.state().meter.take_uniformity(spec.clients);
         // Equal requests may get new ids, and a few of them may renew a lease.
         let may_reserve =
             spec.model.may_reserve() && !(replies && now.has_request_for_each(seen.before_faults));
-        seen.is_uniform = seen.can_test && requests && !may_reserve;
+        seen.is_uniform = seen.can_test && !seen.uses_forward && requests && !may_reserve;
     }
 
-    /// Runs the control experiment once the work has ended, and reports all evidence.
-    pub(super) async fn conclude(&self) {
+    /// Runs the control experiment once the work has ended, and reports all evidence. Only if the
+    /// system `has_recovered` must the experiment be possible.
+    pub(super) async fn conclude(&self, has_recovered: bool) {
         let (run, launcher) = (self.run, self.pool.launcher());
         let cut = || {
             // The test has not asked for this fault.
@@ -97,25 +102,34 @@ impl<'a> BypassCheck<'a> {
         };
         let (can_test, mut operation) = (self.seen.lock().can_test, None);
         if can_test && self.pool.state().broken.is_none() {
+            // The experiment may also show that an anomaly does not count.
+            let has_anomaly = self.pool.state().checker.has_violation();
+            if (has_recovered || has_anomaly)
+                && let Err(failure) = self.pool.ensure_writer().await
+                && !self.pool.state().is_decided()
+            {
+                run.report(exchange::unchecked(&failure.into_message()));
+            }
             operation = self.pool.succeed_despite(cut).await;
             run.properties().ignore(Vec::new());
         }
         let mut seen = self.seen.lock();
+        if let Some(name) = operation.take_if(|_| seen.uses_forward) {
+            run.report(exchange::despite_cut_with_forward(name));
+        }
         let other_server = seen.other_server.map(exchange::other_server);
-        let sign = other_server.or(seen.is_uniform.then(exchange::uniform));
+        let uniform = seen.is_uniform.then(exchange::uniform);
+        let strong_sign = other_server
+            .clone()
+            .filter(|_| !seen.is_vague)
+            .or(uniform.clone());
         let proof = operation.map(|name| exchange::despite_cut(name, seen.suspect));
-        if let Some(proof) = proof.or(sign.clone().filter(|_| !seen.is_weak)) {
+        if let Some(proof) = proof.or(strong_sign.filter(|_| !self.spec.model.may_reserve())) {
             // The history is not that of the machines, so no anomaly counts either.
             self.pool.state().broken.get_or_insert(proof);
-        } else if let Some(evidence) = sign.or(seen.shortage.take()) {
-            // Another episode closes this gap, but says nothing about the faults of this one.
-            if evidence.code == Code::MissingOperation
-                && matches!(self.spec.request.source, Source::Hunt(_))
-                && run.level(&evidence) != Level::Allow
-            {
-                self.pool.state().coverage.discount_faults();
-            }
-            run.report(evidence);
+        } else if let Some(gap) = other_server.or(uniform).or(seen.shortage.take()) {
+            let is_episode = matches!(self.spec.request.source, Source::Hunt(_));
+            Traffic::Clients(self.pool).report_gap(run, gap, is_episode);
         }
     }
 
@@ -125,7 +139,7 @@ impl<'a> BypassCheck<'a> {
         if let Some(address) = seen.suspect {
             self.run.remark(exchange::possible_cause(address));
         }
-        if seen.can_test && cached > 0 {
+        if seen.can_test && !seen.uses_forward && cached > 0 {
             self.run.remark(format!(
                 "{} succeeded without a request to a machine; a cache in the client may be the cause",
                 counted(cached, "read", "reads")
@@ -160,7 +174,7 @@ impl<'a> BypassCheck<'a> {
         let finished = mvm_clock::blocking(|| watch.and_then(ConnectionWatch::finish)).await;
         let finished = finished.map_err(io::Error::other).flatten();
         let mut usage = finished.unwrap_or_else(|error| {
-            self.run.report(exchange::unwatched(&error));
+            self.run.report(exchange::unchecked(&error));
             Usage::default()
         });
         for servers in [&mut usage.others, &mut usage.backends] {

@@ -8,7 +8,7 @@
 //! Heartbeats or redirects may add enough transfers. So changes are also compared with the
 //! exchanges that clients have with other servers.
 
-use std::{io, net::SocketAddr};
+use std::{fmt::Display, net::SocketAddr};
 
 use mvm_check_core::checkers::DataModel;
 use mvm_text::quoted;
@@ -142,6 +142,15 @@ pub(super) fn despite_cut(operation: &str, suspect: Option<SocketAddr>) -> Evide
     ))
 }
 
+/// Returns the same for clients that use a forwarded port, which the cut leaves alone.
+pub(super) fn despite_cut_with_forward(operation: &str) -> Evidence {
+    nothing_tested(format!(
+        "{} succeeded while the addresses in \"open\" were cut off, so its data may be outside the \
+         machines; a client must use those for operations, not a port from forward_port",
+        quoted(operation)
+    ))
+}
+
 /// Returns the evidence of requests that cannot have carried the changes.
 pub(super) fn uniform() -> Evidence {
     nothing_tested(
@@ -150,7 +159,7 @@ pub(super) fn uniform() -> Evidence {
     )
 }
 
-pub(super) fn unwatched(error: &io::Error) -> Evidence {
+pub(super) fn unchecked(error: &dyn Display) -> Evidence {
     nothing_tested(format!(
         "could not check that the clients use only the machines: {error}"
     ))

@@ -3,6 +3,7 @@
 use std::{
     fs,
     io::{BufRead, BufReader},
+    net::TcpListener,
     process::{Command, Stdio},
 };
 
@@ -97,9 +98,8 @@ fn a_client_that_goes_on_to_a_server_on_the_host_does_not_pass() {
     assert!(server.wait().unwrap().success());
 }
 
-#[test]
-fn a_client_that_talks_to_the_machines_must_also_depend_on_them() {
-    let opening = r#"
+/// Lets [`CLIENT`] `ask` an echo server, and generate ids.
+const ECHO_OPENING: &str = r#"
     if f == "open":
         import itertools, socket, threading, uuid
         host, port = value["address"].split(":")
@@ -119,46 +119,93 @@ fn a_client_that_talks_to_the_machines_must_also_depend_on_them() {
         answer["value"] = uuid.uuid4().int >> 70
         BUG
     elif f == "leader":"#;
-    let client = CLIENT.replace("\n    if f == \"leader\":", opening);
-    let echo = TOPOLOGY.replace(
-        r#""httpd", "-f""#,
-        r#""nc", "-ll", "-p", "80", "-e", "cat""#,
+/// An `OPEN` whose traffic goes on beside the operations.
+const CHAT: &str = "threading.Thread(target=chat, args=[connect()], daemon=True).start()";
+const CUT: &str = "succeeded while the clients were cut";
+const REGISTER: &str = "'register'";
+const IDS: &str = "'unique-ids'";
+
+fn with_echo(kind: &str, open: &str, work: &str) -> Test {
+    let test = Test::new(TOPOLOGY, "");
+    let echo = r#""nc", "-ll", "-p", "80", "-e", "cat""#;
+    let topology = TOPOLOGY.replace(r#""httpd", "-f""#, echo);
+    let topology = topology.replace(r#""register""#, kind);
+    fs::write(test.0.path().join("topology.toml"), topology).unwrap();
+    let client = CLIENT.replace("\n    if f == \"leader\":", ECHO_OPENING);
+    test.write(
+        "client.py",
+        &client.replace("OPEN", open).replace("BUG", work),
     );
-    let chat = "threading.Thread(target=chat, args=[connect()], daemon=True).start()";
-    let (cut, test) = ("succeeded while the clients were cut", Test::new(&echo, ""));
+    test
+}
+
+#[test]
+fn a_client_that_talks_to_the_machines_must_also_depend_on_them() {
     // Only the client of the cut asserts, which must not count.
     let cache =
         "is_new and key != 'k0' and complain(); f == 'read' and key in values or ask(line.strip())";
+    for (open, work, code, words) in [
+        (CHAT, cache, 0, "passed"),
+        (CHAT, "pass", 3, CUT),
+        ("pass", "ask('PING')", 3, "same few requests"),
+    ] {
+        with_echo(REGISTER, open, work).expect("test . --time 3s", code, words);
+    }
+}
+
+#[test]
+fn only_caches_and_reservations_that_a_model_allows_pass() {
     let (writes, local) = ("f == 'read' or ask(count)", "'register', reads = 'local'");
     let stale = "f == 'read' and key in values and answer.update(value=None) is None or ask(count)";
     for (kind, open, work, code, words) in [
-        ("'register'", chat, cache, 0, "passed"),
-        ("'register'", chat, "pass", 3, cut),
-        ("'register'", "pass", "ask('PING')", 3, "same few requests"),
-        ("'register'", "ask(0)", writes, 3, cut),
+        (REGISTER, "ask(0)", writes, 3, CUT),
         // A subscription may serve such reads.
         (local, "ask(0)", writes, 0, "passed"),
-        (
-            "'unique-ids'",
-            "pass",
-            "count % 20 == 1 and ask(0)",
-            0,
-            "passed",
-        ),
-        ("'unique-ids'", chat, "pass", 3, cut),
-        (
-            "'unique-ids'",
-            "pass",
-            "ask('PING')",
-            3,
-            "same few requests",
-        ),
-        ("'register'", "pass", stale, 1, "a cache in the client"),
+        (IDS, "pass", "count % 20 == 1 and ask(0)", 0, "passed"),
+        (IDS, CHAT, "pass", 3, CUT),
+        (IDS, "pass", "ask('PING')", 3, "same few requests"),
+        (REGISTER, "pass", stale, 1, "a cache in the client"),
     ] {
-        let topology = echo.replace(r#""register""#, kind);
-        fs::write(test.0.path().join("topology.toml"), topology).unwrap();
-        let client = client.replace("OPEN", open).replace("BUG", work);
-        test.write("client.py", &client);
+        with_echo(kind, open, work).expect("test . --time 3s", code, words);
+    }
+}
+
+#[test]
+fn the_cut_also_finds_a_client_that_is_slow_or_restarting() {
+    // Reads need the server, so only the changes can show it.
+    let slow = "ask(count) if f == 'read' else count > 12 and time.sleep(0.5)";
+    with_echo(REGISTER, CHAT, slow).expect("test . --time 5s", 3, CUT);
+    let open = format!("{CHAT}; time.sleep(1)");
+    let gives_up = "count > 1 and answer.update(type='info')";
+    with_echo(IDS, &open, gives_up).expect("test . --time 5s", 3, CUT);
+}
+
+#[test]
+fn the_cut_also_tests_a_client_that_uses_a_forwarded_port() {
+    let forwarded = format!("{CHAT}; port = open('port').read(); other = connect()");
+    let lost = "other(count); values.clear()";
+    for (work, code, words) in [
+        ("ask(count); other(count)", 0, "passed"),
+        ("other(count)", 3, "not a port from forward_port"),
+        (lost, 1, "not linearizable"),
+    ] {
+        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr();
+        let port = port.unwrap().port();
+        let test = with_echo(REGISTER, &forwarded, work);
+        test.write("port", &port.to_string());
+        let script = format!("one.start(); one.forward_port({port}, 80); workload.run()");
+        test.write("test.py", &script);
         test.expect("test . --time 3s", code, words);
     }
+}
+
+#[test]
+fn a_hunt_needs_a_reservation_during_the_faults_of_some_episode() {
+    let hunt = "test . --for 15s --jobs 1 --faults pause";
+    let said = with_echo(IDS, "ask(0)", "pass").expect(hunt, 3, "got no request during the faults");
+    assert!(said.contains("never happened: pause"), "{said}");
+    // Only the first episode has none.
+    let open = "ask(0)[1] and value['client'] == 0 and open('starts', 'a').write('.')";
+    let work = "os.path.getsize('starts') > 1 and count % 20 == 1 and ask(0)";
+    with_echo(IDS, open, work).expect(hunt, 0, "an episode's faults do not count");
 }

@@ -190,7 +190,8 @@ impl Driver for ClientDriver<'_> {
 
     fn end_work(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.bypass.conclude().await;
+            let has_recovered = *self.ending.lock() == Ending::Complete;
+            self.bypass.conclude(has_recovered).await;
             self.pool.end_clients();
         })
     }

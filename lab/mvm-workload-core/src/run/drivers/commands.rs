@@ -18,7 +18,7 @@ use mvm_lab_core::{
 };
 use mvm_text::{counted, duration::show, listed};
 use mvm_topology::TestCommand;
-use mvm_verdict::{Code, Evidence, Level};
+use mvm_verdict::{Code, Evidence};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -256,17 +256,8 @@ impl Driver for CommandDriver<'_> {
                 .chain(self.runner().gaps());
             gaps.for_each(|gap| self.run.report(gap));
             if let Some(gap) = self.lack_of_results(nemesis) {
-                // Another episode closes the gap, but says nothing about the faults of this one.
-                if gap.code == Code::MissingOperation
-                    && matches!(nemesis.origin, Origin::Episode)
-                    && self.run.level(&gap) != Level::Allow
-                {
-                    self.traffic().coverage().discount_faults();
-                    let text = format!("an episode's faults do not count, as {}", gap.message);
-                    self.run
-                        .report(Evidence::new(Code::Note, &text).about(text));
-                }
-                self.run.report(gap);
+                let is_episode = matches!(nemesis.origin, Origin::Episode);
+                self.traffic().report_gap(self.run, gap, is_episode);
             }
         }
         Box::pin(std::future::ready(Summary {
