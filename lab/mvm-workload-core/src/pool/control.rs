@@ -2,6 +2,7 @@
 //! succeed. One that does has its data elsewhere, whatever it uses to get there.
 //!
 //! Only operations that no cache or reservation can serve count. The cut drops their requests.
+//! Clients get as much time as in the history, as one may turn to another store after a timeout.
 
 use std::{mem, time::Duration};
 
@@ -12,31 +13,10 @@ use mvm_clock::{Instant, sleep, timeout};
 use super::{ClientFailure, ClientPool, OPERATION_TIMEOUT, PoolState, launcher::OPEN_TIMEOUT};
 use crate::{generator::Invocation, process::ClientProcess, protocol::Completion};
 
-/// Clients get this time, and so many times what they have needed on average.
-const PATIENCE: (Duration, u32) = (Duration::from_millis(300), 4);
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// The number of operations for each client. A `cas` may fail, and a user's operation may be local.
 const OPERATIONS: usize = 20;
 const DRAWS_MAX: usize = 200;
-
-/// The times that clients have needed for one kind of request.
-#[derive(Default)]
-pub(super) struct Times {
-    total: Duration,
-    count: u32,
-}
-
-impl Times {
-    pub(super) fn add(&mut self, time: Duration) {
-        self.total += time;
-        self.count = self.count.saturating_add(1);
-    }
-
-    /// Faults do not delay a client that bypasses them, so its average is what it needs.
-    fn patience(&self) -> Duration {
-        let average = self.total.checked_div(self.count).unwrap_or_default();
-        PATIENCE.0 + average.min(OPERATION_TIMEOUT) * PATIENCE.1
-    }
-}
 
 impl ClientPool<'_> {
     /// Starts a client that can make changes, if [`ClientPool::run`] has left none and the
@@ -56,7 +36,7 @@ impl ClientPool<'_> {
         let (began, machine) = (Instant::now(), self.launcher.machine_of(client));
         let program = loop {
             match self.launcher.open(client, machine).await {
-                Err(_) if began.elapsed() < OPEN_TIMEOUT => sleep(PATIENCE.0).await,
+                Err(_) if began.elapsed() < OPEN_TIMEOUT => sleep(RETRY_PAUSE).await,
                 opened => break opened?,
             }
         };
@@ -85,8 +65,6 @@ impl ClientPool<'_> {
         let healthy = self.best_writer(self.all_clients())?;
         let (number, machine) = (self.launcher.observer(), self.launcher.machine_of(healthy));
         let start = async || self.launcher.open(number, machine).await.ok();
-        let to_start = self.state().start_times.patience();
-        let allowed = self.state().change_times.patience().min(OPERATION_TIMEOUT);
         let (mut trials, mut of_newcomer) = (Vec::new(), Vec::new());
         for (client, program) in workers.into_iter().filter(|_| !model.may_reserve()) {
             trials.push((program, self.state().draw_changes(client)));
@@ -106,7 +84,7 @@ impl ClientPool<'_> {
         let _cut = cut();
         let any_succeeds = |(mut program, calls): (ClientProcess, Vec<Invocation>)| async move {
             for call in calls {
-                if succeeds(&mut program, &call, allowed).await? {
+                if succeeds(&mut program, &call).await? {
                     return Some(call.name);
                 }
             }
@@ -115,9 +93,9 @@ impl ClientPool<'_> {
         // A process that starts during the cut has cached and reserved nothing.
         let all_succeed = async {
             let name = of_newcomer.iter().min_by_key(|call| call.is_read())?.name;
-            let mut program = timeout(to_start, start()).await.ok()??;
+            let mut program = start().await?;
             for call in &of_newcomer {
-                succeeds(&mut program, call, allowed).await?.then_some(())?;
+                succeeds(&mut program, call).await?.then_some(())?;
             }
             Some(name)
         };
@@ -130,12 +108,8 @@ impl ClientPool<'_> {
 }
 
 /// Returns `None` if the client has not responded, or may still await a reply.
-async fn succeeds(
-    program: &mut ClientProcess,
-    call: &Invocation,
-    allowed: Duration,
-) -> Option<bool> {
-    let answer = program.ask(&call.line(), allowed).await.ok()?;
+async fn succeeds(program: &mut ClientProcess, call: &Invocation) -> Option<bool> {
+    let answer = program.ask(&call.line(), OPERATION_TIMEOUT).await.ok()?;
     (answer.end != Completion::Info).then_some(answer.end == Completion::Ok)
 }
 
@@ -148,10 +122,12 @@ impl PoolState {
 
     /// A client may have prefetched an element, and may release a lock by letting it expire.
     fn draw_changes(&mut self, client: usize) -> Vec<Invocation> {
-        use Function::{Acquire, Dequeue, Drain, Release};
+        use Function::{Acquire, Cas, Dequeue, Drain, Release};
         let changes = self.draws(client).filter(|call| !call.is_read());
         let changes = changes.filter(|call| !matches!(call.function, Dequeue | Drain | Release));
         let mut changes = Vec::from_iter(changes.take(OPERATIONS));
+        // There may be time for only one, and a `cas` fails on any store.
+        changes.sort_by_key(|call| call.function == Cas);
         // No client holds this lock already.
         for acquire in changes.iter_mut().filter(|call| call.function == Acquire) {
             acquire.key = Some(Value::text("k0"));

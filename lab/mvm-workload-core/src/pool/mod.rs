@@ -477,10 +477,7 @@ impl<'s> ClientPool<'s> {
                 self.state().slots[client].attempts.fail(began, error);
             }
             match opened {
-                Ok(program) => {
-                    self.state().start_times.add(began.elapsed());
-                    return program;
-                }
+                Ok(program) => return program,
                 Err(failure) => self.change(|state| state.record_failure(client, failure)),
             }
             let is_under_fault = !self.state().disturbed.is_empty();

@@ -23,7 +23,6 @@ use super::{
     ambiguity::{self, Ambiguities},
     attempts::Attempts,
     backlog::Backlog,
-    control::Times,
     holders::{HoldGuard, Holders},
     launcher::{ClientFailure, is_unsupported},
     meter::Meter,
@@ -148,9 +147,6 @@ pub(crate) struct PoolState {
     pub(crate) metered_changes: u64,
     /// The number of reads that have succeeded while no port had a transfer.
     pub(crate) cached_reads: u64,
-    /// The times of acknowledged changes, and of the clients' starts.
-    pub(super) change_times: Times,
-    pub(super) start_times: Times,
     has_one_server: bool,
     ambiguities: Ambiguities,
     /// The number of open operations, ordinary and final.
@@ -255,8 +251,6 @@ impl PoolState {
             acknowledged_changes: 0,
             metered_changes: 0,
             cached_reads: 0,
-            change_times: Times::default(),
-            start_times: Times::default(),
             has_one_server: machines == 1,
             ambiguities: Ambiguities::default(),
             open: [0, 0],
@@ -496,7 +490,6 @@ impl PoolState {
             let last = self.changes.entry(server).or_insert(*began);
             *last = (*last).max(*began);
             self.acknowledged_changes += 1;
-            self.change_times.add(began.elapsed());
             match invocation.function {
                 // One lock may stand for all keys.
                 Function::Acquire | Function::Release => {}

@@ -1,7 +1,7 @@
 //! Finds clients whose operations bypass the machines, and so all faults: by their traffic during
 //! the faults, by their connections to other servers, and by a cut after the history.
 
-use std::{io, net::SocketAddr};
+use std::{io, mem, net::SocketAddr};
 
 use mvm_lab_core::{machine::Lost, scenario::Run};
 use mvm_text::counted;
@@ -91,28 +91,44 @@ impl<'a> BypassCheck<'a> {
         seen.is_uniform = seen.can_test && !seen.uses_forward && requests && !may_reserve;
     }
 
-    /// Runs the control experiment once the work has ended, and reports all evidence. Only if the
-    /// system `has_recovered` must the experiment be possible.
-    pub(super) async fn conclude(&self, has_recovered: bool) {
-        let (run, launcher) = (self.run, self.pool.launcher());
+    /// Runs the control experiment, and returns the name of an operation that has succeeded in it.
+    /// Only if the system `has_recovered` must the experiment be possible.
+    async fn experiment(&self, has_recovered: bool) -> Option<&'static str> {
+        let (run, pool) = (self.run, self.pool);
+        // It takes seconds, so a hunt needs it once. An exact replay must take the same steps.
+        let hunt = match &self.spec.request.source {
+            Source::Hunt(hunt) if !mvm_clock::is_simulated() => Some(hunt),
+            _ => None,
+        };
+        // It may also show that an anomaly does not count.
+        let has_anomaly = pool.state().checker.has_violation();
+        let is_known = !has_anomaly && hunt.is_some_and(|hunt| *hunt.has_tested_client());
+        if is_known || !self.seen.lock().can_test || pool.state().broken.is_some() {
+            return None;
+        }
+        let mut is_complete = has_recovered && !pool.state().is_decided();
+        if (has_recovered || has_anomaly)
+            && let Err(failure) = pool.ensure_writer().await
+            && mem::take(&mut is_complete)
+        {
+            run.report(exchange::unchecked(&failure.into_message()));
+        }
         let cut = || {
             // The test has not asked for this fault.
-            run.properties().ignore(launcher.assertion_sources());
+            run.properties().ignore(pool.launcher().assertion_sources());
             Vec::from_iter(run.machines().map(|it| it.cut_clients(Lost::Requests)))
         };
-        let (can_test, mut operation) = (self.seen.lock().can_test, None);
-        if can_test && self.pool.state().broken.is_none() {
-            // The experiment may also show that an anomaly does not count.
-            let has_anomaly = self.pool.state().checker.has_violation();
-            if (has_recovered || has_anomaly)
-                && let Err(failure) = self.pool.ensure_writer().await
-                && !self.pool.state().is_decided()
-            {
-                run.report(exchange::unchecked(&failure.into_message()));
-            }
-            operation = self.pool.succeed_despite(cut).await;
-            run.properties().ignore(Vec::new());
+        let operation = pool.succeed_despite(cut).await;
+        run.properties().ignore(Vec::new());
+        if let Some(hunt) = hunt.filter(|_| is_complete && operation.is_none()) {
+            *hunt.has_tested_client() = true;
         }
+        operation
+    }
+
+    /// Reports all evidence, once the work has ended.
+    pub(super) async fn conclude(&self, has_recovered: bool) {
+        let (run, mut operation) = (self.run, self.experiment(has_recovered).await);
         let mut seen = self.seen.lock();
         if let Some(name) = operation.take_if(|_| seen.uses_forward) {
             run.report(exchange::despite_cut_with_forward(name));
@@ -127,7 +143,10 @@ impl<'a> BypassCheck<'a> {
         if let Some(proof) = proof.or(strong_sign.filter(|_| !self.spec.model.may_reserve())) {
             // The history is not that of the machines, so no anomaly counts either.
             self.pool.state().broken.get_or_insert(proof);
-        } else if let Some(gap) = other_server.or(uniform).or(seen.shortage.take()) {
+        } else if let Some(mut gap) = other_server.or(uniform).or(seen.shortage.take()) {
+            if seen.uses_forward {
+                gap.message += "; a port from forward_port does not count";
+            }
             let is_episode = matches!(self.spec.request.source, Source::Hunt(_));
             Traffic::Clients(self.pool).report_gap(run, gap, is_episode);
         }

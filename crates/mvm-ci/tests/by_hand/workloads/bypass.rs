@@ -171,10 +171,15 @@ fn only_caches_and_reservations_that_a_model_allows_pass() {
 }
 
 #[test]
-fn the_cut_also_finds_a_client_that_is_slow_or_restarting() {
+fn the_cut_also_finds_a_client_that_is_slow_or_restarting_or_has_a_fallback() {
     // Reads need the server, so only the changes can show it.
     let slow = "ask(count) if f == 'read' else count > 12 and time.sleep(0.5)";
     with_echo(REGISTER, CHAT, slow).expect("test . --time 5s", 3, CUT);
+    // It keeps the change to itself if the server does not respond.
+    let open = "socket.setdefaulttimeout(2); ask = connect()";
+    let falls_back =
+        "with __import__('contextlib').suppress(() if f == 'read' else OSError): ask(count)";
+    with_echo(REGISTER, open, falls_back).expect("test . --time 3s", 3, CUT);
     let open = format!("{CHAT}; time.sleep(1)");
     let gives_up = "count > 1 and answer.update(type='info')";
     with_echo(IDS, &open, gives_up).expect("test . --time 5s", 3, CUT);
