@@ -49,7 +49,6 @@ struct HuntState {
     /// The number of episodes that were planned.
     episodes: u32,
     suspicions: usize,
-    has_tested_client: bool,
     coverage: Coverage,
     first_leaders: BTreeMap<String, u32>,
     failovers: Failovers,
@@ -96,12 +95,6 @@ impl Hunt {
     /// Returns the coverage of all episodes that have ended.
     pub fn coverage(&self) -> Coverage {
         self.0.lock().coverage.clone()
-    }
-
-    /// Returns whether an episode has shown that the client depends on the machines. This locks the
-    /// hunt.
-    pub(crate) fn has_tested_client(&self) -> MappedMutexGuard<'_, bool> {
-        MutexGuard::map(self.0.lock(), |state| &mut state.has_tested_client)
     }
 
     /// Returns how many episodes began with each leader.

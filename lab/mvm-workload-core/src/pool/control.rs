@@ -29,7 +29,7 @@ impl ClientPool<'_> {
         };
         let lacks_changes = |client: usize| self.state().slots[client].lacks_changes();
         if self.launcher.spec.model.may_reserve()
-            || of_left.is_some_and(|it| lacks_changes(it) == lacks_changes(client))
+            || of_left.is_some_and(|it| !lacks_changes(it) || lacks_changes(client))
         {
             return Ok(());
         }
@@ -48,11 +48,16 @@ impl ClientPool<'_> {
         Vec::from_iter(0..self.state().slots.len())
     }
 
-    /// Prefers a client that supports the changes, and then the one that was served last.
+    /// Prefers a client of an intact member, then one that supports the changes, and then the one
+    /// with the latest success.
     fn best_writer(&self, clients: Vec<usize>) -> Option<usize> {
-        let slots = &self.state().slots;
+        let PoolState { slots, damaged, .. } = &*self.state();
         let writers = clients.into_iter().filter(|it| !slots[*it].reads_only);
-        writers.max_by_key(|it| (!slots[*it].lacks_changes(), slots[*it].served))
+        writers.max_by_key(|it| {
+            let slot = &slots[*it];
+            let is_intact = !slot.is_suspended && !damaged.contains(&slot.machine);
+            (is_intact, !slot.lacks_changes(), slot.served)
+        })
     }
 
     /// Returns the name of an operation that has succeeded while the result of `cut` lived. Uses up

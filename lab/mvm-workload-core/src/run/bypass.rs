@@ -1,7 +1,7 @@
 //! Finds clients whose operations bypass the machines, and so all faults: by their traffic during
 //! the faults, by their connections to other servers, and by a cut after the history.
 
-use std::{io, mem, net::SocketAddr};
+use std::{io, net::SocketAddr};
 
 use mvm_lab_core::{machine::Lost, scenario::Run};
 use mvm_text::counted;
@@ -9,7 +9,10 @@ use mvm_topology::ClientPlan;
 use mvm_verdict::{Code, Evidence, Level};
 use parking_lot::Mutex;
 
-use super::exchange::{self, Exchange};
+use super::{
+    exchange::{self, Exchange},
+    watch::has_harm,
+};
 use crate::{
     connections::{ConnectionWatch, Usage},
     nemesis::Traffic,
@@ -95,24 +98,17 @@ impl<'a> BypassCheck<'a> {
     /// Only if the system `has_recovered` must the experiment be possible.
     async fn experiment(&self, has_recovered: bool) -> Option<&'static str> {
         let (run, pool) = (self.run, self.pool);
-        // It takes seconds, so a hunt needs it once. An exact replay must take the same steps.
-        let hunt = match &self.spec.request.source {
-            Source::Hunt(hunt) if !mvm_clock::is_simulated() => Some(hunt),
-            _ => None,
-        };
-        // It may also show that an anomaly does not count.
-        let has_anomaly = pool.state().checker.has_violation();
-        let is_known = !has_anomaly && hunt.is_some_and(|hunt| *hunt.has_tested_client());
-        if is_known || !self.seen.lock().can_test || pool.state().broken.is_some() {
+        if !self.seen.lock().can_test || pool.state().broken.is_some() {
             return None;
         }
-        let mut is_complete = has_recovered && !pool.state().is_decided();
-        if (has_recovered || has_anomaly)
+        // The experiment may also show that an anomaly does not count.
+        if (has_recovered || pool.state().checker.has_violation())
             && let Err(failure) = pool.ensure_writer().await
-            && mem::take(&mut is_complete)
+            && !pool.state().is_decided()
         {
             run.report(exchange::unchecked(&failure.into_message()));
         }
+        let had_harm = has_harm(run);
         let cut = || {
             // The test has not asked for this fault.
             run.properties().ignore(pool.launcher().assertion_sources());
@@ -120,8 +116,8 @@ impl<'a> BypassCheck<'a> {
         };
         let operation = pool.succeed_despite(cut).await;
         run.properties().ignore(Vec::new());
-        if let Some(hunt) = hunt.filter(|_| is_complete && operation.is_none()) {
-            *hunt.has_tested_client() = true;
+        if !had_harm && has_harm(run) {
+            run.remark(exchange::HARM_IN_CUT);
         }
         operation
     }

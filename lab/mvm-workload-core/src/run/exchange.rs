@@ -24,6 +24,9 @@ const BYPASSED: &str = "operations succeeded without traffic to the machines; a 
 const RESERVED: &str = "the machines got no request during the faults, so no fault had an effect \
                         on the ids; a client must get them from the addresses in \"open\", in \
                         blocks that run out during a test";
+pub(super) const HARM_IN_CUT: &str = "the failure began while clients were cut off at the end, \
+                                      to test that they depend on the machines; \
+                                      allow.nothing-tested = [\"connections\"] leaves that cut out";
 /// Fewer exchanges with other servers are no reason for doubt, unless one may reserve ids.
 const EXCHANGES_MIN: u64 = 10;
 
