@@ -119,7 +119,7 @@ const ECHO_OPENING: &str = r#"
         answer["value"] = uuid.uuid4().int >> 70
         BUG
     elif f == "leader":"#;
-/// An `OPEN` whose traffic goes on beside the operations.
+/// An `OPEN` whose traffic continues beside the operations.
 const CHAT: &str = "threading.Thread(target=chat, args=[connect()], daemon=True).start()";
 const CUT: &str = "succeeded while the clients were cut";
 const REGISTER: &str = "'register'";
